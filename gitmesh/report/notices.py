@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from itertools import accumulate
 
 from msgspec import Struct
 
@@ -21,7 +22,9 @@ from gitmesh.report.wording import in_utc
 _EXPIRES = "expires: "
 NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=_EXPIRES)
 """A problem counts as resolved only after ten minutes, so a flapping problem sends one message."""
-_MAX_LINES = 30
+_MAX_MESSAGE_BYTES = 1800
+"""Discord rejects more than 2,000 characters, and ntfy more than 4,096 bytes."""
+_DISCORD_SUPPRESS_EMBEDS = 4
 _MAX_LINE_CHARS = 300
 _GROUP_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 
@@ -75,20 +78,38 @@ _KEY_WORDS = {Reason.NODE_SILENT: "silent", Reason.AWAITS_PULL: "silent", Reason
 """A node that has not pulled is later found silent. The shared key prevents a second notification."""
 
 
-def webhook_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
-    """Return the webhook body: `text` for chat tools, and the notices as structured data."""
+def chat_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
+    """Return a webhook body for Slack and Mattermost (`text`), Discord (`content`) and ntfy (`message`).
+
+    Each service ignores the others' keys, so no setting is needed to select one.
+    """
     lines = [
         *(each.text for each in news.new.values()),
         *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
         *(f"resolved: {each.text}" for each in news.over.values()),
     ]
-    lines = list(dict.fromkeys(lines))  # all stages of one expiry have the same text
-    more = [f"and {len(lines) - _MAX_LINES} more: gitmesh status"] if len(lines) > _MAX_LINES else []
-    text = "\n".join([f"{mesh}:", *map(_escape_for_chat, lines[:_MAX_LINES]), *more])
+    lines = [_escape_for_chat(each) for each in dict.fromkeys(lines)]  # an expiry's stages share one text
+    fitting = sum(size <= _MAX_MESSAGE_BYTES for size in accumulate(len(each.encode()) + 1 for each in lines))
+    more = [f"and {len(lines) - fitting} more: gitmesh status"] if lines[fitting:] else []
+    message = "\n".join([f"{mesh}:", *lines[:fitting], *more])
+    # A code block is the only way to disable Markdown that all three chat services support.
+    block = f"```\n{message}\n```"
     return {
         "v": 1,
         "mesh": mesh,
-        "text": text,
+        "message": message,
+        "text": block,
+        "unfurl_links": False,
+        "unfurl_media": False,
+        "content": block,
+        "allowed_mentions": {"parse": []},
+        "flags": _DISCORD_SUPPRESS_EMBEDS,
+    }
+
+
+def notices_json(news: DueNotices) -> dict[str, Json]:
+    """Return every notice as structured data, for programs that receive the webhook."""
+    return {
         "new": _histories_json(news.new),
         "again": _histories_json(news.again),
         "over": _histories_json(news.over),
@@ -97,7 +118,8 @@ def webhook_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
 
 def _escape_for_chat(line: str) -> str:
     """Truncate a line and disable mentions and links, because node output reaches a trusted chat."""
-    return _GROUP_MENTION.sub("@\u2060", safe(line[:_MAX_LINE_CHARS]).replace("<", "‹").replace(">", "›"))
+    text = safe(line)[:_MAX_LINE_CHARS].replace("<", "‹").replace(">", "›").replace("```", "'''")
+    return _GROUP_MENTION.sub("@\u2060", text)
 
 
 def _histories_json(histories: Mapping[str, NoticeHistory]) -> list[Json]:

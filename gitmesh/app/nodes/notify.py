@@ -3,24 +3,40 @@
 from __future__ import annotations
 
 import json
-import urllib.error
-import urllib.request
 from collections.abc import Iterator, Mapping
-from http.client import HTTPException
+from http import HTTPStatus
 from pathlib import Path
-from typing import Any
+
+from msgspec import Struct, field
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.webhook import DeliveryFailure, post_webhook
 from gitmesh.core.model import codec
-from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.notices import NoticeHistory, due_notices
-from gitmesh.report.notices import NOTICE_TIMING, OpenProblems, webhook_payload
+from gitmesh.core.model.notices import DueNotices, NoticeHistory, due_notices
+from gitmesh.report.notices import NOTICE_TIMING, OpenProblems, chat_payload, notices_json
+from gitmesh.report.wording import in_utc
 
-_TIMEOUT_SECONDS = 15
+_FIRST_RETRY_SECONDS = 30
+_MAX_BACKOFF_SECONDS = 900
+_MAX_RETRY_AFTER_SECONDS = 86_400
+_RETRIES_KEY = ".retries"
+"""The history file's entry for postponed deliveries. Its other keys are webhook names, which have no dot."""
 
-NoticeHistories = Mapping[str, Mapping[str, NoticeHistory]]
-"""The notices sent so far, by webhook name and problem."""
+
+class _Retry(Struct, frozen=True):
+    """A delivery that a server rejected at the Unix time `failed`, to be repeated after `delay` seconds."""
+
+    cause: str
+    failed: int
+    delay: int
+
+
+class _NotifyState(Struct, frozen=True):
+    """The notices sent so far and the postponed deliveries, by webhook name."""
+
+    sent: Mapping[str, Mapping[str, NoticeHistory]] = field(default_factory=dict)
+    retries: Mapping[str, _Retry] = field(default_factory=dict)
 
 
 def notify(
@@ -28,74 +44,64 @@ def notify(
 ) -> Iterator[str]:
     """Send the due notices to each webhook, record them in `history_file`, and yield delivery errors.
 
-    `webhooks` maps names to URLs or to files that contain a URL. Errors omit the URL because it grants write
-    access. Undelivered notices are retried on the next run. Raises `CommandError` and `OSError`.
+    `webhooks` maps names to URLs or to files that contain a URL. A later run retries undelivered notices.
+    Raises `CommandError` and `OSError`.
     """
-    before = _load_histories(history_file)
-    after: dict[str, Mapping[str, NoticeHistory]] = {}
+    before = _load_state(history_file)
+    sent = {name: before.sent.get(name, {}) for name in webhooks}
+    retries = {}
     for name, url_or_file in webhooks.items():
-        known = before.get(name, {})
+        retry = before.retries.get(name)
+        if retry and retry.failed <= now < retry.failed + retry.delay:
+            retries[name] = retry
+            due = in_utc(retry.failed + retry.delay)
+            yield f"could not notify {name}: {retry.cause}; next attempt: {due}"
+            continue
         carried_over = {
             key: each.text
-            for key, each in known.items()
+            for key, each in sent[name].items()
             if key.startswith(problems.unknown) and not each.gone
         }
-        notices = due_notices({**carried_over, **problems.causes}, known, now, NOTICE_TIMING)
-        failure = _post_webhook(url_or_file, webhook_payload(mesh, notices)) if notices else None
-        after[name] = notices.kept if failure is None else known
-        if failure is not None:
-            yield f"could not notify {name}: {failure}"
-    if after != before:
-        blob = json.dumps({name: codec.encode(dict(each)) for name, each in after.items()}, sort_keys=True)
-        fsops.write(history_file, blob.encode(), 0o600)
+        notices = due_notices({**carried_over, **problems.causes}, sent[name], now, NOTICE_TIMING)
+        failure = _deliver(url_or_file, mesh, notices, now) if notices else None
+        if failure is None:
+            sent[name] = notices.kept
+            continue
+        if failure.status is not None:
+            retries[name] = _next_retry(retry, failure, now)
+        yield f"could not notify {name}: {failure.cause}"
+    if (after := _NotifyState(sent, retries)) != before:
+        _save_state(history_file, after)
 
 
-class _NoRedirect(urllib.request.HTTPRedirectHandler):
-    """A handler that refuses redirects, which would turn the POST into a GET without its body."""
+def _deliver(url_or_file: str, mesh: str, notices: DueNotices, now: int) -> DeliveryFailure | None:
+    """Post the notices, without the structured lists if a large outage exceeds the server's size limit."""
+    chat = chat_payload(mesh, notices)
+    failure = post_webhook(url_or_file, chat | notices_json(notices), now)
+    if failure and failure.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+        return post_webhook(url_or_file, chat | notices_json(DueNotices()), now)
+    return failure
 
-    def redirect_request(self, *_: Any, **__: Any) -> None:
-        return None
+
+def _next_retry(previous: _Retry | None, failure: DeliveryFailure, now: int) -> _Retry:
+    backoff = min(2 * previous.delay, _MAX_BACKOFF_SECONDS) if previous else _FIRST_RETRY_SECONDS
+    return _Retry(failure.cause, now, max(backoff, min(failure.retry_after, _MAX_RETRY_AFTER_SECONDS)))
 
 
-def _post_webhook(url_or_file: str, body: Mapping[str, Json]) -> str | None:
-    """Post `body` to a URL, or to the URL stored in a file. Return an error message, or None on success."""
+def _save_state(history_file: Path, state: _NotifyState) -> None:
+    document = {name: codec.encode(dict(each)) for name, each in state.sent.items()}
+    if state.retries:
+        document[_RETRIES_KEY] = codec.encode(dict(state.retries))
+    fsops.write(history_file, json.dumps(document, sort_keys=True).encode(), 0o600)
+
+
+def _load_state(history_file: Path) -> _NotifyState:
     try:
-        url = (
-            fsops.read_private(Path(url_or_file)).decode("utf-8").strip()
-            if url_or_file.startswith("/")
-            else url_or_file
-        )
-        if not url.startswith(("https://", "http://")):
-            return f"{url_or_file} does not contain a URL"
-        blob, headers = (
-            json.dumps(body).encode(),
-            {"Content-Type": "application/json", "User-Agent": "gitmesh"},
-        )
-        request = urllib.request.Request(url, blob, headers)  # noqa: S310 - the scheme is checked above
-        with urllib.request.build_opener(_NoRedirect).open(request, timeout=_TIMEOUT_SECONDS):
-            return None
-    except urllib.error.HTTPError as error:
-        return f"the server responded with HTTP {error.code}"
-    except urllib.error.URLError as error:
-        return f"the server is unreachable ({error.reason})"
-    except fsops.ExposedFileError:
-        return f"{url_or_file} is readable by other users; try: chmod 600 {url_or_file}"
-    except OSError as error:
-        return error.strerror or "the server did not respond"
-    except (HTTPException, ValueError):
-        return "the URL or the server's HTTP response is invalid"
-
-
-def _load_histories(history_file: Path) -> NoticeHistories:
-    try:
-        document = json.loads(history_file.read_bytes())
-        return {
-            name: {key: codec.decode(NoticeHistory, each) for key, each in histories.items()}
-            for name, histories in document.items()
-        }
+        document = {**json.loads(history_file.read_bytes())}
+        return codec.decode(_NotifyState, {"retries": document.pop(_RETRIES_KEY, {}), "sent": document})
     except FileNotFoundError:
-        return {}
-    except (ValueError, AttributeError, codec.DecodeError):
+        return _NotifyState()
+    except (ValueError, TypeError, codec.DecodeError):
         raise CommandError(
             f"the notification history in {history_file} is corrupt", f"rm {history_file}"
         ) from None

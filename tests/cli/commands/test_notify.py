@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import threading
 import time
+import urllib.request
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -16,15 +18,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.nodes.notify import notify
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
-from gitmesh.report.notices import NOTICE_TIMING
+from gitmesh.report.notices import NOTICE_TIMING, OpenProblems
 from gitmesh.trust.documents import ApplyFailure, ReportedWait
 from tests.ci.launchers import write_launcher
 from tests.cli.commands.test_status import ReportMailbox
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.test_root_expires import renew_root
+from tests.host.servers import free_port
 from tests.host.settled_mesh import origin_offline
-from tests.real import PROJECT
+from tests.real import PROJECT, require
 from tests.world import DAY, NODES, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -39,15 +43,19 @@ class Webhook:
     def __init__(self) -> None:
         self.heard: list[dict[str, Any]] = []
         self.code = 200
+        self.retry_after = ""
+        self.requests = 0
         hook = self
 
         class Answer(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 said = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                hook.requests += 1
                 if hook.code == 200:
                     hook.heard.append(said)
                 self.send_response(hook.code)
                 self.send_header("Location", "/elsewhere")
+                self.send_header("Retry-After", hook.retry_after)
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:
@@ -58,7 +66,7 @@ class Webhook:
 
     def texts(self) -> list[str]:
         """Return and clear the received messages."""
-        said = [each["text"] for each in self.heard]
+        said = [each["message"] for each in self.heard]
         self.heard.clear()
         return said
 
@@ -291,3 +299,61 @@ def test_documented_cron_line_alerts_when_origin_is_unreachable(
         subprocess.run(["sh", "-c", command], env=environment, check=False)
     (alert,) = webhook.texts()
     assert world.bare.name in alert
+
+
+def send(url, lines, history, now=1):
+    problems = OpenProblems({f"athens {number}": line for number, line in enumerate(lines)})
+    return list(notify("hellas", {"team": url}, problems, history, now))
+
+
+def test_chat_fields_hold_one_code_block_within_discords_limit(webhook, tmp_path):
+    lines = [f"{number} ```` [click](https://example.org) {'😀' * 400}" for number in range(40)]
+    assert send(webhook.url, lines, tmp_path / "history") == []
+    (body,) = webhook.heard
+    for field in ("text", "content"):
+        assert body[field].split("```") == ["", f"\n{body['message']}\n", ""]
+        assert "[click]" in body[field] and len(body[field].encode()) <= 2000
+    assert body["allowed_mentions"] == {"parse": []} and len(body["new"]) == len(lines)
+
+
+@pytest.mark.parametrize(
+    ("retry_after", "minutes"),
+    [
+        ("", [0, 1, 2, 4, 8, 16, 31]),
+        ("soon", [0, 1, 2, 4, 8, 16, 31]),
+        ("1200", [0, 20]),
+        ("Thu, 01 Jan 1970 00:30:00 GMT", [0, 30]),
+    ],
+)
+def test_rejected_delivery_backs_off(webhook, tmp_path, retry_after, minutes):
+    webhook.code, webhook.retry_after = 429, retry_after
+    attempts = []
+    for minute in range(35):
+        assert send(webhook.url, ["disk full"], tmp_path / "history", minute * MINUTE)
+        attempts += [minute] * (webhook.requests - len(attempts))
+    assert attempts == minutes
+    webhook.code = 200
+    assert send(webhook.url, ["disk full"], tmp_path / "history", 60 * MINUTE) == []
+    assert len(webhook.heard) == 1
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("count", [1, 2000])
+def test_ntfy_shows_plain_text(tmp_path, count):
+    require(shutil.which("ntfy"), "ntfy is not installed")
+    address = f"127.0.0.1:{free_port('127.0.0.1')}"
+    url, lines = (
+        f"http://{address}/alerts",
+        [f"{{{{.mesh}}}} disk {number} is full" for number in range(count)],
+    )
+    with subprocess.Popen(["ntfy", "serve", "--listen-http", address], stderr=subprocess.DEVNULL) as server:
+        try:
+            for _ in range(300):
+                if not send(url, lines, tmp_path / "history"):
+                    break
+                time.sleep(0.1)
+            with urllib.request.urlopen(f"{url}/json?poll=1") as response:
+                shown = json.load(response)
+        finally:
+            server.kill()
+    assert shown["message"].splitlines()[:2] == ["hellas:", lines[0]]
