@@ -40,6 +40,7 @@ from gitmesh.repo.git.run import (
 ENTRY_LIMIT = 1 << 20
 TOTAL_LIMIT = 512 << 20
 """Maximum entries and bytes of a repository, which is read into memory. Per-file limits also apply."""
+_EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
 _BOTH_SIDES = {"2", "3"}
 """The stages of git's index for ours and theirs."""
 
@@ -62,6 +63,7 @@ def open_tree(path: Path, revision: str | None = None) -> Tree:
     if revision is None:
         return _WorkingTreeReader().read(path)
     commit = _resolve_commit(path, revision)
+    _prefetch_partial_clone(path, commit)
     return _read_entries(path, _list_commit(path, commit), commit)
 
 
@@ -283,6 +285,15 @@ def _resolve_commit(path: Path, revision: str) -> str:
             f"git -C {folder} fetch --unshallow",
         )
     raise RepoError(f"{path} has no commit {escape_path(revision)}", f"git -C {folder} fetch")
+
+
+def _prefetch_partial_clone(path: Path, commit: str) -> None:
+    """Download the mesh files that a partial clone lacks.
+
+    Listing their sizes would open one connection per file, whereas a diff requests them together.
+    """
+    if query_git(path, "config", "--get-regexp", r"^remote\..*\.promisor$").stdout:
+        query_git(path, "diff-tree", "-r", "--shortstat", _EMPTY_TREE, commit, "--", ":(glob)*", *TOP_FOLDERS)
 
 
 def _list_commit(path: Path, commit: str) -> Iterator[TreeEntry]:

@@ -529,3 +529,20 @@ def test_a_file_that_lacks_its_extension_is_warned_of(tmp_path: Path) -> None:
         "mv spreads/a.yaml.txt spreads/a.yaml",
         *(f"mv {each} {each}.yaml" for each in forgotten),
     }
+
+
+@pytest.mark.parametrize(("clone_filter", "connections"), [("blob:none", 1), ("tree:0", 2)])
+def test_partial_clone_fetches_its_files_together(tmp_path, clone_filter, connections):
+    origin, clone, log = tmp_path / "origin", tmp_path / "clone", tmp_path / "connections"
+    for name, content in GOOD.items():
+        (origin / name).parent.mkdir(parents=True, exist_ok=True)
+        (origin / name).write_bytes(content)
+    script = f"""
+        git init -q && git add . && git -c user.name=test -c user.email=test@example.org commit -qm files
+        git config uploadpack.allowFilter true
+        git clone -q --no-checkout --filter={clone_filter} file://{origin} {clone}
+        git -C {clone} config remote.origin.uploadpack 'echo >>{log}; git upload-pack'
+    """
+    subprocess.run(["sh", "-ec", script], cwd=origin, check=True)
+    assert open_tree(clone, "HEAD").files == GOOD
+    assert len(log.read_text()) == connections
