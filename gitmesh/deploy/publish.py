@@ -147,6 +147,9 @@ def publish(
         if ref.startswith((shard_ref(""), node_ref(""))) and ref not in wanted:
             updates.append(Update(ref, None, old))
     if updates:
+        # The order matters if the host splits the push. The complete deploy comes first: it decides races,
+        # and the next run repairs the other refs from it. Nodes accept nothing new before `FRESH_REF`.
+        updates.sort(key=lambda each: each.ref == FRESH_REF)
         push(cache, origin, updates, atomic=True, limits=_ALL_REFS_LIMITS, access=access)
     remember_tips(cache, whole)
     # Save the next deploy from fetching these refs. It still fetches any that cannot be set here.

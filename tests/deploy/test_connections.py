@@ -32,7 +32,7 @@ def test_a_renewal_does_not_fetch_what_it_pushed_itself(world: World, connection
     for _ in range(2):
         connections.clear()
         assert world.deploy(world.pass_time(DAY)).pushed
-    assert connections == ["fetch", "ls-remote", "fetch", "push"], "main, what stands, and the reports"
+    assert connections == ["fetch", "ls-remote", "fetch", "push"], "main, the deploy refs, and the reports"
 
 
 def test_the_vault_fetches_only_what_changed(world: World, connections: list[str]) -> None:
@@ -40,3 +40,24 @@ def test_the_vault_fetches_only_what_changed(world: World, connections: list[str
         connections.clear()
         world.pull("delphi", world.pass_time(3601))
     assert [each for each in connections if each != "push"] == ["fetch", "ls-remote"]
+
+
+def test_deploy_obeys_a_limit_on_refs_per_push_and_resumes(world):
+    hook, broken = world.bare / "hooks/pre-receive", world.bare / "broken"
+    hook.parent.mkdir(exist_ok=True)
+    hook.write_text("""#!/bin/sh
+        cat >pushed
+        if test -e broken && test $(wc -l <pushed) -le 2 && grep -q gitmesh/fresh pushed; then exit 1; fi
+        test $(wc -l <pushed) -le 2 && exit 0
+        echo '- Pushes can not update more than 2 branches or tags.'; exit 1
+    """)
+    hook.chmod(0o755)
+    before = world.pull("athens").seq
+    world.edit("assignments/sparta/postgres.yaml", ["place"], {"sql": 31500})
+    world.commit_push()
+    broken.touch()
+    with pytest.raises(run.PushDeclinedError):
+        world.deploy()
+    assert world.pull("athens").seq == before
+    broken.unlink()
+    assert world.deploy().seq == world.pull("athens").seq == before + 1

@@ -126,3 +126,16 @@ def test_one_approval_covers_both_rollout_stages(world: World) -> None:
     assert world.deploy().rollout is None and deployed_approval(world) == approved, "nobody had to sign again"
     world.pull("sparta")
     assert greeting(world, "sparta") == "GREETING=welcome"
+
+
+def test_unaffected_nodes_of_a_large_mesh_do_not_report_during_a_rollout(world, monkeypatch):
+    monkeypatch.setattr("gitmesh.core.model.heartbeat._MAX_PUSHES_PER_MINUTE", 2)
+    for _ in range(3):
+        world.round()
+    before = world.refs("refs/gitmesh/report/")
+    greet(world, "welcome")
+    world.commit_push()
+    assert world.deploy().rollout
+    world.round()
+    pushed = world.refs("refs/gitmesh/report/").items() - before.items()
+    assert {ref.rpartition("/")[2] for ref, _ in pushed} == {"athens", "sparta"}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import ssl
 import subprocess
 import threading
 from base64 import b64encode
@@ -10,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import urlsplit
 
 
 class _Git(BaseHTTPRequestHandler):
@@ -28,7 +30,7 @@ class _Git(BaseHTTPRequestHandler):
             self.send_header("Content-Length", "0")
             self.end_headers()
             return
-        path, _, query = self.path.partition("?")
+        _, _, path, query, _ = urlsplit(self.path)  # a request through a proxy has a full URL
         said = {
             "GIT_PROJECT_ROOT": str(self.folder),
             "GIT_HTTP_EXPORT_ALL": "1",
@@ -56,9 +58,11 @@ class _Git(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serve(folder: Path, login: str) -> Iterator[str]:
+def serve(folder: Path, login: str, tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """Serve `folder`, requiring `login` (`user:password`), and yield the server's address."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), type("Git", (_Git,), {"folder": folder, "login": login}))
+    if tls:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever).start()
     try:
         yield f"127.0.0.1:{server.server_port}"

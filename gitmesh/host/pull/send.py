@@ -113,13 +113,13 @@ class Sender(Struct, frozen=True):
         """Return whether a report that only names a new deploy can wait for the next heartbeat.
 
         Otherwise all nodes would push within a minute of each deploy, including the daily renewal. A rollout
-        needs every report, so nothing waits during one.
+        needs the reports of its first nodes, so those never wait.
         """
-        last = outbox.last_sent(ref)
+        last, rollout = outbox.last_sent(ref), self.newest.verified.deploy.rollout
         if (
             ref != self._report_ref
             or not is_staggered(self._node_names)
-            or self.newest.verified.deploy.rollout is not None
+            or (rollout is not None and self.node.name in rollout.first)
         ):
             return False
         return (

@@ -17,6 +17,7 @@ from gitmesh.repo.git.run import (
     PushRaceError,
     RemoteError,
     RepoError,
+    TooManyRefsError,
     dubious_ownership_path,
     is_local,
     without_credentials,
@@ -72,6 +73,8 @@ _BROKEN_REF = re.compile(r"not our ref 0{40}|remote: fatal: bad object (refs/\S{
 """The fetch and push errors from a server with an empty ref file."""
 _LOST_RACE = re.compile(r"cannot lock ref '([^']*)': (.*(?:but expected|[Ff]ile exists|already exists).*)")
 """The server's reason for a failed atomic push, which the status lines omit."""
+_REF_LIMIT = re.compile(r"Pushes can ?not update more than ([1-9]\d{0,5}) branches")
+"""The rejection by GitHub's push policy, which its API neither shows nor changes."""
 _KNOWN_IN = re.compile(r"^Offending \S+ key in (.+):\d+\s*$", re.MULTILINE)
 _KNOWN_AS = re.compile(r"[Hh]ost key for (\S+) has changed")
 
@@ -169,6 +172,8 @@ def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -
             f"a ref is locked, possibly after a crash; if no push is running, remove {lock} on the git server"
         )
         return RemoteError(f"{without_credentials(url)}: {left}")
+    if limit := _REF_LIMIT.search(done.stderr):
+        return TooManyRefsError(int(limit[1]))
     reasons: dict[str, str] = {}
     for line in done.stdout.splitlines():
         flag, _, rest = line.partition("\t")

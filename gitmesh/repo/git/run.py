@@ -1,7 +1,7 @@
 """Run git with a clean environment and resource limits, and define its errors.
 
-The user's SSH configuration and agents apply. The user's git configuration and a hook's repository variables
-do not.
+The user's SSH configuration, proxy and TLS certificates apply. The rest of the user's git configuration and a
+hook's repository variables do not.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ garbage collection. Refs are synced because a power cut could leave an empty ref
 pushes.
 """
 AS_RECEIVER = " ".join(f"-c {name}={value}" for name, value in RECEIVER.items())
-_NOT_INHERITED = re.compile(r"GIT_|LANGUAGE$|LC_")
+_NOT_INHERITED = re.compile(r"GIT_(?!SSL_(?:CAINFO|CAPATH|CERT|KEY)$)|LANGUAGE$|LC_")
+_NETWORK_KEYS = r"^http\.(.*\.)?(proxy|proxyauthmethod|proxysslcainfo|sslcainfo|sslcapath|sslcert|sslkey)$"
 _QUARANTINE = ("GIT_QUARANTINE_PATH", "GIT_OBJECT_DIRECTORY", "GIT_ALTERNATE_OBJECT_DIRECTORIES")
 _FOREIGN = re.compile(r"detected dubious ownership in repository at '([^']*)'")
 _CREDENTIALS = re.compile(r"(?<=://)[^/@\s]*@")
@@ -91,6 +92,14 @@ class RemoteError(RepoError):
 
 class PushDeclinedError(RemoteError):
     """The remote's hook or settings rejected a push. The message comes from the remote."""
+
+
+class TooManyRefsError(PushDeclinedError):
+    """The remote accepts at most `limit` refs per push."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(f"the git host accepts at most {limit} refs per push")
+        self.limit = limit
 
 
 class DamagedRepoError(RepoError):
@@ -177,13 +186,30 @@ def run_git(
     own = access.config or (repo / OWN_CONFIG if repo else None)
     scope = [f"--git-dir={repo.absolute()}"] if repo else []
     command = [*_ulimit_prefix(limits), "git", *scope, *_config_arguments(url, access), *arguments]
-    env = environment(str(own.absolute()) if own and own.is_file() else os.devnull)
+    config = str(own.absolute()) if own and own.is_file() else os.devnull
+    env = environment(config)
+    if url.startswith(("https://", "http://")):
+        env |= _network_settings(config)
     try:
         return run_detached(command, env, limits.seconds)
     except BaseException:
         if repo:
             remove_git_leftovers(repo)
         raise
+
+
+def _network_settings(overrides: str) -> dict[str, str]:
+    """Return the machine's git proxy and certificate settings, followed by those in the file `overrides`.
+
+    They are passed as environment variables, because a proxy's URL may contain a password.
+    """
+    query = ["-c", f"include.path={overrides}", "config", "--null", "--get-regexp", _NETWORK_KEYS]
+    entries = os.fsdecode(query_git(Path("/"), *query).stdout).split("\0")[:-1]
+    variables = {"GIT_CONFIG_COUNT": str(len(entries))}
+    for index, entry in enumerate(entries):
+        key, _, value = entry.partition("\n")
+        variables |= {f"GIT_CONFIG_KEY_{index}": key, f"GIT_CONFIG_VALUE_{index}": value}
+    return variables
 
 
 def run_detached(

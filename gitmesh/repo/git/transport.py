@@ -37,6 +37,7 @@ from gitmesh.repo.git.run import (
     RemoteError,
     RepoError,
     ResourceLimits,
+    TooManyRefsError,
     environment,
     is_local,
     remove_git_leftovers,
@@ -75,6 +76,8 @@ MAX_GLOB_REFS = 50
 """Maximum refs for `_optional_refspecs`. At about 90 arguments each, hundreds would overflow a command."""
 _SHALLOW_MAX_AGE_SECONDS = 7 * 86_400
 """How long a server is assumed to keep unreachable commits. git keeps them for 14 days."""
+_PUSH_BATCH = 50
+"""Refs per push that is not atomic. Gitea runs a hook for each ref, so hundreds exceed the time limit."""
 _LOCK_WAIT_SECONDS = 3.0
 """Time for a concurrent push to release a ref. Older locks are considered stale."""
 FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
@@ -214,13 +217,35 @@ def push(
     limits: ResourceLimits | None = None,
     access: Access | None = None,
 ) -> None:
-    """Push `updates`, as one transaction if `atomic`.
+    """Push `updates` in order, in batches or as one transaction if `atomic`.
+
+    If the remote limits the refs per push, each batch of that size is a separate transaction.
 
     Raises `PushRaceError` if a ref does not match `expect` or cannot fast-forward, `PushDeclinedError` if a
     hook rejects the push, and `RemoteError` otherwise.
     """
     _validate_ref_names(update.ref for update in updates)
-    remote_url = _absolute_url(remote_url)
+    remote_url, limits, access = _absolute_url(remote_url), limits or ResourceLimits(), access or Access()
+    size = len(updates) if atomic else _PUSH_BATCH
+    while updates:
+        try:
+            _push_batch(repo, remote_url, updates[:size], atomic=atomic, limits=limits, access=access)
+            updates = updates[size:]
+        except TooManyRefsError as error:
+            if error.limit >= size:
+                raise
+            size = error.limit
+
+
+def _push_batch(
+    repo: Path,
+    remote_url: str,
+    updates: Sequence[Update],
+    *,
+    atomic: bool,
+    limits: ResourceLimits,
+    access: Access,
+) -> None:
     leases = [
         f"--force-with-lease={update.ref}:{update.expect}" for update in updates if update.expect is not None
     ]
@@ -231,7 +256,6 @@ def push(
         + [f"--receive-pack=git {AS_RECEIVER} receive-pack"] * is_local(remote_url)
         + [*leases, "--", remote_url, *specs]
     )
-    limits, access = limits or ResourceLimits(), access or Access()
     done = run_git(arguments, remote_url, repo, limits, access)
     if done.returncode and lock_file(done.stderr):
         time.sleep(_LOCK_WAIT_SECONDS)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -99,3 +100,44 @@ def test_user_credential_helper_is_used(
     (tmp_path / "kept").write_text(f"http://{LOGIN}@{address}\n")
     assert remote_refs(url, access=replace(access, helpers=tmp_path)) == {}
     (tmp_path / "kept").unlink()
+
+
+@pytest.fixture
+def user_config(tmp_path, monkeypatch):
+    """The path of the user's git configuration, with no network settings in the environment."""
+    for name in ("http_proxy", "https_proxy", "no_proxy", "git_ssl_cainfo"):
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(name.upper(), raising=False)
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "gitconfig"))
+    return tmp_path / "gitconfig"
+
+
+def test_configured_certificate_authority_is_trusted(tmp_path, user_config, monkeypatch):
+    key, certificate = tmp_path / "key.pem", tmp_path / "ca.pem"
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*request.split(), "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    init_bare(tmp_path / "mesh.git")
+    with serve(tmp_path, "user:password", tls) as address:
+        url = f"https://user:password@{address}/mesh.git"
+        user_config.write_text("[http]\nsslVerify = false\n")
+        with pytest.raises(RemoteError):
+            remote_refs(url)
+        for section in ("http", f'http "https://{address}"'):
+            user_config.write_text(f"[{section}]\nsslCAInfo = {certificate}\n")
+            assert remote_refs(url) == {}
+        user_config.unlink()
+        monkeypatch.setenv("GIT_SSL_CAINFO", str(certificate))
+        assert remote_refs(url) == {}
+
+
+def test_configured_proxy_is_used_unless_the_repository_overrides_it(tmp_path, user_config):
+    init_bare(tmp_path / "mesh.git")
+    url, own_config = "http://user:password@127.0.0.1:1/mesh.git", tmp_path / "own.config"
+    with serve(tmp_path, "user:password") as proxy:
+        user_config.write_text(f"[http]\nproxy = http://{proxy}\n")
+        assert remote_refs(url, access=Access(plain_http=True)) == {}
+        own_config.write_text("[http]\nproxy =\n")
+        with pytest.raises(RemoteError):
+            remote_refs(url, access=Access(plain_http=True, config=own_config))

@@ -498,3 +498,16 @@ def test_unresponsive_ssh_server_is_detected(served: Path, own: Path, tmp_path: 
                 fetch(own, server.url(served), [ATHENS], access=access)
         finally:
             os.kill(int(session.read_text()), signal.SIGKILL)
+
+
+def test_interrupted_push_of_many_refs_keeps_its_progress(served, own):
+    hook = served / "hooks/pre-receive"
+    hook.parent.mkdir()
+    hook.write_text("#!/bin/sh\n! grep -q sealed/59\n")
+    hook.chmod(0o755)
+    new = commit(own, b"sealed")
+    updates = [Update(f"refs/gitmesh/sealed/{number}", new) for number in range(60)]
+    for atomic, kept in ((True, 0), (False, 50)):
+        with pytest.raises(PushDeclinedError):
+            push(own, str(served), updates, atomic=atomic)
+        assert len(remote_refs(str(served), ["refs/gitmesh/sealed/*"])) == kept
