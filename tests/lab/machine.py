@@ -234,6 +234,10 @@ class Machine:
             pytest.fail(f"{self.name} is off")
         return run_in(init, _INSIDE, command, given=given, check=check, within=within)
 
+    def entry_command(self) -> list[str]:
+        """Return the prefix that runs a command on the machine, valid until the next boot."""
+        return ["nsenter", f"--target={self._init()}", *_INSIDE, "--"]
+
     def reaches(self, host: str, port: int) -> bool:
         """Return whether a TCP connection succeeds within two seconds."""
         return self.run("busybox", "nc", "-w", "2", host, str(port), check=False).status == 0

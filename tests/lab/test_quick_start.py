@@ -12,7 +12,7 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -54,19 +54,21 @@ certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
 
 
 @contextmanager
-def boot_machines(folder: Path) -> Iterator[Lab]:
-    """Boot two minimal servers, and a laptop with root SSH access to both."""
+def boot_machines(folder: Path, spares: Sequence[str] = ()) -> Iterator[Lab]:
+    """Boot two minimal servers and any `spares`, and a laptop with root SSH access to all of them."""
     for program in ("pebble", "chromedriver", "certutil"):
         require(shutil.which(program), f"{program} is not installed")
     bare = {SERVER: bare_debian("bookworm"), SECOND: bare_debian("trixie")}
     names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
+    for number, name in enumerate(spares, 21):
+        names[name], networks[name], bare[name] = number, WORLD, bare[SECOND if number % 2 else SERVER]
     with lab(folder, names, bare=bare, networks=networks) as booted:
         for machine in booted.machines.values():
             machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # lookups fail immediately
         laptop = booted[LAPTOP]
         laptop.shell(_LAPTOP)
         key = (laptop.home / ".ssh/id_ed25519.pub").read_text()
-        for server in (booted[SERVER], booted[SECOND]):
+        for server in (booted[name] for name in bare):
             server.run("sh", "-c", "mkdir -p ~/.ssh && cat > ~/.ssh/authorized_keys", given=key)
             offer_packages(server)
         modules = shutil.copytree(_MODULES, laptop.home / "modules")

@@ -63,7 +63,7 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
     pushed = restored or bool(survey.one("main"))
     yield from installation_steps(survey)
     if not pushed:
-        yield from _bare_repo_steps(first)
+        yield from bare_repo_steps(first)
         yield from _mesh_repo_steps(first)
     elif survey.one("undone"):
         yield from _resume_steps(first)
@@ -92,7 +92,14 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
         "gitmesh deploy --restored" if restored else "gitmesh deploy",
         purpose="Deploy: check main and sign each node's configuration.",
     )
-    yield ShellStep(
+    yield deploy_on_push_step(first)
+    if restored and (recovery := first.keys / "recovery.age").is_file():
+        yield recover_vault_step(first.host, recovery)
+
+
+def deploy_on_push_step(first: FirstMachine) -> ShellStep:
+    """Return the step that gives the controller key to the git hook, and then pulls."""
+    return ShellStep(
         first.host,
         f"{_AS_GIT} sh -c 'umask 077 && cat > {_HOOKS_KEY}' < /{CONTROLLER_KEY}\n"
         f"{_AS_GIT} git -C {first.repo} config gitmesh.key {_HOOKS_KEY}\n"
@@ -102,14 +109,17 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
         f"systemctl start {SERVICE} || true",
         purpose="Enable deployment on every push, and start the node's services.",
     )
-    if restored and (recovery := first.keys / "recovery.age").is_file():
-        yield ShellStep(
-            first.host,
-            f"umask 077; trap 'rm {_RECOVERY_KEY}' EXIT; cat > {_RECOVERY_KEY}\n"
-            f"gitmesh vault recover --key {_RECOVERY_KEY}",
-            recovery.read_bytes,
-            "Use the recovery key to recover secrets created since the backup from the other nodes.",
-        )
+
+
+def recover_vault_step(host: str, recovery_key: Path) -> ShellStep:
+    """Return the step that restores the vault's store, and lets it accept newer secrets from the nodes."""
+    return ShellStep(
+        host,
+        f"umask 077; trap 'rm {_RECOVERY_KEY}' EXIT; cat > {_RECOVERY_KEY}\n"
+        f"gitmesh vault recover --key {_RECOVERY_KEY}",
+        recovery_key.read_bytes,
+        "Use the recovery key to restore the vault's secrets.",
+    )
 
 
 def wait_step(first: FirstMachine) -> ShellStep:
@@ -119,7 +129,7 @@ def wait_step(first: FirstMachine) -> ShellStep:
     )
 
 
-def _bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
+def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
     """Yield steps that create the bare repository and let root push (docs/how-to/bare-repository.md)."""
     lines = [
         _CREATE_GIT_USER,
@@ -175,7 +185,7 @@ def _mesh_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
     yield ShellStep(
         first.folder,
         "git init -q --object-format=sha1 -b main\n"
-        f"git remote get-url origin || git remote add origin {shlex.quote(_remote_url(first))}\n"
+        f"git remote get-url origin || git remote add origin {shlex.quote(remote_url(first))}\n"
         'git config user.name || git config user.name "$(id -un)"\n'
         f"git config user.email || git config user.email {shlex.quote(first.email)}",
     )
@@ -189,7 +199,7 @@ def _mesh_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
         )
 
 
-def _remote_url(first: FirstMachine) -> str:
+def remote_url(first: FirstMachine) -> str:
     """Return the clone's origin URL, with the SSH alias so that the user's SSH configuration applies."""
     name = first.host.rpartition("@")[2]
     return first.origin if first.host == HERE or ":" in name else f"ssh://git@{name}{first.repo}"
@@ -206,10 +216,10 @@ def _enrol_steps(first: FirstMachine) -> Iterator[ShellStep]:
             purpose="Enrol the machine as a node. It gets a private address and pulls changes every minute.",
         )
     if first.host != HERE:
-        yield _authorize_node_step(first)
+        yield authorize_node_step(first)
 
 
-def _authorize_node_step(first: FirstMachine) -> ShellStep:
+def authorize_node_step(first: FirstMachine) -> ShellStep:
     return ShellStep(first.host, f"{_AS_GIT} tee -a {_AUTHORIZED_KEYS}", lambda: _node_authorized_keys(first))
 
 
@@ -248,9 +258,9 @@ def _assign_steps(first: FirstMachine) -> Iterator[ShellStep]:
 
 def _resume_steps(first: FirstMachine) -> Iterator[ShellStep]:
     """Yield the steps that reverse `--undo`, restoring the node's identity and reusing its data."""
-    yield from _bare_repo_steps(first)
+    yield from bare_repo_steps(first)
     if first.host != HERE:
-        yield _authorize_node_step(first)
+        yield authorize_node_step(first)
     yield ShellStep(
         first.host,
         f"tar -C / --skip-old-files -xf {UNDO_ARCHIVE}\ngitmesh enrol --timer\nrm {UNDO_ARCHIVE}",
@@ -267,7 +277,7 @@ def _restore_steps(first: FirstMachine) -> Iterator[ShellStep]:
         f"{_AS_GIT} git -C {first.repo} config --unset gitmesh.key || true",
         purpose="Set up the git repository from the backup.",
     )
-    yield from _bare_repo_steps(first)
+    yield from bare_repo_steps(first)
     yield ShellStep(
         first.folder,
         # git rejects each push if the backup is newer.
