@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from functools import cached_property
-from typing import Any
+from typing import Any, Literal
 
 from msgspec import Struct, field
 
@@ -495,6 +495,12 @@ class RolloutPolicy(Struct, frozen=True):
     healthy: str
 
 
+class ForgeLocation(Struct, frozen=True):
+    kind: Literal["github", "gitlab", "gitea", "forgejo"]
+    url: str
+    """The web URL of the mesh repository."""
+
+
 class Mesh(Struct, frozen=True):
     """One commit of a mesh repository, with each file parsed and validated."""
 
@@ -505,6 +511,7 @@ class Mesh(Struct, frozen=True):
     timezone: str = "UTC"
     origin: str = ""
     mailbox: str = ""
+    forge: ForgeLocation | None = None
     branch: str = "deploy"
     seats: Mapping[str, str | None] = field(default_factory=dict)
     """The contract that each seat delivers, including built-in seats; None for a foundation seat."""

@@ -15,7 +15,16 @@ from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.mesh import Assignment, Contract, Json, Module, Node, Registry, RolloutPolicy
+from gitmesh.core.model.mesh import (
+    Assignment,
+    Contract,
+    ForgeLocation,
+    Json,
+    Module,
+    Node,
+    Registry,
+    RolloutPolicy,
+)
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, as_fixes, drop_fix, fill_fix
 from gitmesh.core.model.wording import closest_match
 
@@ -69,6 +78,11 @@ def registries_of(settings: Mapping[str, Json]) -> dict[str, Registry]:
 def rollout_of(settings: Mapping[str, Json]) -> RolloutPolicy | None:
     rollout = settings.get("rollout")
     return None if rollout is None else RolloutPolicy(rollout["first"], rollout.get("healthy", "10m"))
+
+
+def forge_of(settings: Mapping[str, Json]) -> ForgeLocation | None:
+    forge = settings.get("forge")
+    return None if forge is None else ForgeLocation(**forge)
 
 
 def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:

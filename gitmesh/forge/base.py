@@ -1,0 +1,214 @@
+"""The interface to one repository on a forge.
+
+The default methods use the parts of GitHub's API that Gitea and Forgejo copy.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Any, ClassVar, Literal, Self
+
+from msgspec import Struct
+
+from gitmesh.forge.client import ApiClient, ForgeError, ForgeProblem
+
+CommitState = Literal["pending", "success", "failure"]
+STATUS_LENGTH = 140
+
+
+class ForgeChange(Struct, frozen=True):
+    """A setting that differs from what the mesh needs. Calling `apply` corrects it."""
+
+    repository: str
+    setting: str
+    description: str
+    apply: Callable[[], object]
+
+
+class MissingProtection(Struct, frozen=True):
+    """A protection that the forge, its version or its pricing plan does not provide."""
+
+    repository: str
+    setting: str
+    description: str
+
+
+ForgePlan = Iterator[ForgeChange | MissingProtection]
+
+
+class ForgeRepository(Struct, frozen=True):
+    ssh_url: str
+    http_url: str
+    private: bool
+
+
+class DeployKey(Struct, frozen=True):
+    title: str
+    key: str
+    """An OpenSSH public key line."""
+    writable: bool
+
+
+class PullRequest(Struct, frozen=True):
+    number: int
+    url: str
+    branch: str
+    commit: str
+    from_fork: bool
+
+
+class Forge(ABC):
+    """The repository at the web address `url`. Methods raise ForgeError; `plan_` methods only read."""
+
+    kind: ClassVar[str]
+    token_page: ClassVar[str]
+    scopes: ClassVar[str]
+    job_user: ClassVar[str] = ""
+    """The author of comments that are posted with a CI job's token."""
+    page_size_key: ClassVar[str] = "per_page"
+    keys_path: ClassVar[str] = "/keys"
+
+    def __init__(self, url: str, token: str) -> None:
+        self.url = url
+        self.token = token
+        self.server, self.owner, self.name = self.split_url(url)
+        self.full_name = f"{self.owner}/{self.name}"
+        self.token_hint = f"create a token with {self.scopes} at {self.server}{self.token_page}"
+        self.api = ApiClient(self.api_url, token, self.token_hint, self.page_size_key)
+        self.awaits_creation = False
+        """Whether creation is planned but not applied, as in a dry run. All settings then read as unset."""
+
+    @staticmethod
+    def split_url(url: str) -> tuple[str, str, str]:
+        """Return the server's URL, the owner and the repository name."""
+        server, owner, name = url.rsplit("/", 2)
+        return server, owner, name
+
+    @property
+    @abstractmethod
+    def api_url(self) -> str: ...
+
+    @property
+    def path(self) -> str:
+        return f"/repos/{self.full_name}"
+
+    def sibling(self, name: str) -> Self:
+        """Return another repository of the same owner."""
+        return type(self)(f"{self.server}/{self.owner}/{name}", self.token)
+
+    def user(self) -> str:
+        """Return the name of the token's user."""
+        return str(self.api.request("GET", "/user")["login"])
+
+    def repository(self) -> ForgeRepository | None:
+        found = self.api.find(self.path)
+        return ForgeRepository(found["ssh_url"], found["clone_url"], found["private"]) if found else None
+
+    def create(self) -> None:
+        """Create the repository, empty and private."""
+        owner = "/user" if self.user().lower() == self.owner.lower() else f"/orgs/{self.owner}"
+        self.api.request("POST", f"{owner}/repos", {"name": self.name, "private": True})
+
+    @abstractmethod
+    def plan_ci(self, enabled: bool) -> ForgePlan: ...
+
+    @abstractmethod
+    def plan_main_protection(self, check: str) -> ForgePlan:
+        """Allow changes to main only through up-to-date pull requests that pass `check`."""
+
+    @abstractmethod
+    def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:
+        """Forbid force pushes and deletion and, if `keys_only`, pushes without a writable deploy key."""
+
+    @abstractmethod
+    def plan_readers(self, origin: Self) -> ForgePlan:
+        """Grant read access to the users and teams of `origin`."""
+
+    def deploy_keys(self) -> dict[int, DeployKey]:
+        return {
+            each["id"]: DeployKey(each["title"], each["key"], not each["read_only"])
+            for each in self.read_all(self.keys_path)
+        }
+
+    def add_deploy_key(self, key: DeployKey) -> None:
+        self.call("POST", self.keys_path, {"title": key.title, "key": key.key, "read_only": not key.writable})
+
+    def remove_deploy_key(self, key_id: int) -> None:
+        self.call("DELETE", f"{self.keys_path}/{key_id}")
+
+    def pull_requests(self) -> list[PullRequest]:
+        """Return the open pull requests into main."""
+        listed = self.read_all("/pulls", state="open")
+        return [_parse_pull_request(each) for each in listed if each["base"]["ref"] == "main"]
+
+    def open_pull_request(self, branch: str, title: str, body: str = "") -> PullRequest:
+        request = {"head": branch, "base": "main", "title": title, "body": body}
+        return _parse_pull_request(self.call("POST", "/pulls", request))
+
+    def new_pull_request_url(self, branch: str) -> str:
+        """Return the page on which a user can open a pull request."""
+        return f"{self.url}/compare/main...{branch}"
+
+    def upsert_comment(self, number: int, marker: str, text: str) -> None:
+        """Post `text` below `marker`, or update the comment with that marker by the token's user."""
+        try:
+            author = self.user()
+        except ForgeError as error:
+            if error.problem is not ForgeProblem.FORBIDDEN:
+                raise
+            author = self.job_user
+        comments, body = f"/issues/{number}/comments", {"body": f"{marker}\n{text}"}
+        for each in self.read_all(comments):
+            if each["body"].startswith(marker) and (each["user"] or {}).get("login") == author:
+                self.call("PATCH", f"/issues/comments/{each['id']}", body)
+                return
+        self.call("POST", comments, body)
+
+    def set_status(self, commit: str, context: str, state: CommitState, description: str) -> None:
+        body = {"context": context, "state": state, "description": description[:STATUS_LENGTH]}
+        self.call("POST", f"/statuses/{commit}", body)
+
+    def call(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
+        """Send a request to a path below the repository."""
+        return self.api.request(method, self.path + path, body)
+
+    def read(self, path: str = "") -> Any:
+        return {} if self.awaits_creation else self.call("GET", path)
+
+    def read_all(self, path: str, **query: str) -> list[Any]:
+        return [] if self.awaits_creation else list(self.api.paginate(self.path + path, **query))
+
+    def plan_call(
+        self, setting: str, description: str, request: tuple[str, str], body: Mapping[str, object] | None
+    ) -> ForgeChange:
+        return ForgeChange(self.full_name, setting, description, partial(self.call, *request, body))
+
+    def plan_values(
+        self, setting: str, description: str, request: tuple[str, str], wanted: Mapping[str, object]
+    ) -> ForgePlan:
+        """Plan to send `wanted` unless the object at the request's path already has these values."""
+        if differing_keys(self.read(request[1]), wanted):
+            yield self.plan_call(setting, description, request, wanted)
+
+    def lacks(self, setting: str, description: str) -> MissingProtection:
+        return MissingProtection(self.full_name, setting, description)
+
+
+def differing_keys(observed: Mapping[str, object], wanted: Mapping[str, object]) -> list[str]:
+    return [key for key, value in wanted.items() if observed.get(key) != value]
+
+
+def describe_protection(branch: str, drifted: list[str] | None = None) -> str:
+    return f"correct the protection of {branch} ({', '.join(drifted)})" if drifted else f"protect {branch}"
+
+
+def describe_ci(enabled: bool) -> str:
+    return "enable CI" if enabled else "disable CI"
+
+
+def _parse_pull_request(data: Any) -> PullRequest:
+    head = data["head"]
+    from_fork = (head["repo"] or {}).get("id") != data["base"]["repo"]["id"]
+    return PullRequest(data["number"], data["html_url"], head["ref"], head["sha"], from_fork)

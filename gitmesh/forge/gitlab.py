@@ -1,0 +1,187 @@
+"""GitLab.com and self-managed GitLab, using only features of the free tier."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Self
+from urllib.parse import quote, urlsplit
+
+from gitmesh.forge.base import (
+    STATUS_LENGTH,
+    CommitState,
+    DeployKey,
+    Forge,
+    ForgeChange,
+    ForgePlan,
+    ForgeRepository,
+    PullRequest,
+    describe_ci,
+    describe_protection,
+)
+from gitmesh.forge.client import ForgeError
+
+_NO_ONE, _REPORTER, _MAINTAINER = 0, 20, 40
+_RULES = "/protected_branches"
+_GRANTEES = ("user_id", "group_id", "deploy_key_id")
+
+
+class GitLab(Forge):
+    kind = "gitlab"
+    token_page = "/-/user_settings/personal_access_tokens"  # noqa: S105 - not a secret
+    scopes = "the scope api"
+    keys_path = "/deploy_keys"
+
+    @staticmethod
+    def split_url(url: str) -> tuple[str, str, str]:
+        parts = urlsplit(url)
+        namespace, _, name = parts.path[1:].rpartition("/")
+        return f"{parts.scheme}://{parts.netloc}", namespace, name
+
+    @property
+    def api_url(self) -> str:
+        return f"{self.server}/api/v4"
+
+    @property
+    def path(self) -> str:
+        return f"/projects/{quote(self.full_name, safe='')}"
+
+    def user(self) -> str:
+        return str(self.api.request("GET", "/user")["username"])
+
+    def repository(self) -> ForgeRepository | None:
+        if (found := self.api.find(self.path)) is None:
+            return None
+        return ForgeRepository(
+            found["ssh_url_to_repo"], found["http_url_to_repo"], found["visibility"] == "private"
+        )
+
+    def create(self) -> None:
+        namespace = self.api.request("GET", f"/namespaces/{quote(self.owner, safe='')}")["id"]
+        body = {"name": self.name, "path": self.name, "namespace_id": namespace, "visibility": "private"}
+        self.api.request("POST", "/projects", body)
+
+    def plan_ci(self, enabled: bool) -> ForgePlan:
+        accepted = ("private", "enabled") if enabled else ("disabled",)
+        if self.read().get("builds_access_level") not in accepted:
+            yield self.plan_call(
+                "ci", describe_ci(enabled), ("PUT", ""), {"builds_access_level": accepted[0]}
+            )
+
+    def plan_main_protection(self, check: str) -> ForgePlan:
+        """Require the whole pipeline, because GitLab cannot require a single job."""
+        wanted = {
+            "default_branch": "main",
+            "only_allow_merge_if_pipeline_succeeds": True,
+            "allow_merge_on_skipped_pipeline": False,
+            # Both methods require an up-to-date branch.
+            "merge_method": "ff" if self.read().get("merge_method") == "ff" else "rebase_merge",
+        }
+        description = "require a passing pipeline and an up-to-date branch to merge into main"
+        yield from self.plan_values("check", description, ("PUT", ""), wanted)
+        yield from self._plan_rule("main", push=_NO_ONE, merge=_MAINTAINER)
+
+    def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:
+        # A writable deploy key pushes with the role of the maintainer who registered it.
+        yield from self._plan_rule(branch, push=_MAINTAINER, merge=_NO_ONE)
+        if keys_only:
+            yield self.lacks(
+                "deploy-push", f"maintainers can also push {branch}; nodes reject unsigned content"
+            )
+
+    def plan_readers(self, origin: Self) -> ForgePlan:
+        members = {each["id"] for each in self.read_all("/members/all")}
+        for each in origin.read_all("/members"):
+            if each["id"] not in members and each["access_level"] >= _REPORTER:
+                body = {"user_id": each["id"], "access_level": _REPORTER, **_expiry(each)}
+                yield self.plan_call("reader", f"let {each['username']} read", ("POST", "/members"), body)
+        groups = {each["group_id"] for each in self.read().get("shared_with_groups", ())}
+        for each in origin.read().get("shared_with_groups", ()):
+            if each["group_id"] not in groups and each["group_access_level"] >= _REPORTER:
+                body = {"group_id": each["group_id"], "group_access": _REPORTER, **_expiry(each)}
+                yield self.plan_call(
+                    "reader", f"let {each['group_full_path']} read", ("POST", "/share"), body
+                )
+
+    def deploy_keys(self) -> dict[int, DeployKey]:
+        listed = self.read_all(self.keys_path)
+        return {each["id"]: DeployKey(each["title"], each["key"], each["can_push"]) for each in listed}
+
+    def add_deploy_key(self, key: DeployKey) -> None:
+        self.call("POST", self.keys_path, {"title": key.title, "key": key.key, "can_push": key.writable})
+
+    def pull_requests(self) -> list[PullRequest]:
+        listed = self.read_all("/merge_requests", state="opened", target_branch="main")
+        return [_parse_merge_request(each) for each in listed]
+
+    def open_pull_request(self, branch: str, title: str, body: str = "") -> PullRequest:
+        request = {"source_branch": branch, "target_branch": "main", "title": title, "description": body}
+        return _parse_merge_request(self.call("POST", "/merge_requests", request))
+
+    def new_pull_request_url(self, branch: str) -> str:
+        return f"{self.url}/-/merge_requests/new?merge_request%5Bsource_branch%5D={branch}"
+
+    def upsert_comment(self, number: int, marker: str, text: str) -> None:
+        # GitLab executes lines that start with a slash, such as /merge, unless they are indented.
+        body = {"body": f"{marker}\n{text}".replace("\r", "").replace("\n/", "\n /")}
+        notes, author = f"/merge_requests/{number}/notes", self.user()
+        for each in self.read_all(notes):
+            if each["body"].startswith(marker) and each["author"]["username"] == author:
+                self.call("PUT", f"{notes}/{each['id']}", body)
+                return
+        self.call("POST", notes, body)
+
+    def set_status(self, commit: str, context: str, state: CommitState, description: str) -> None:
+        body = {"name": context, "state": "failed" if state == "failure" else state}
+        try:
+            self.call("POST", f"/statuses/{commit}", {**body, "description": description[:STATUS_LENGTH]})
+        except ForgeError as error:
+            # GitLab rejects a pending status that is already pending.
+            if state != "pending" or "Cannot transition status" not in error.reason:
+                raise
+
+    def _plan_rule(self, branch: str, push: int, merge: int) -> ForgePlan:
+        rule = next((each for each in self.read_all(_RULES) if each["name"] == branch), None)
+        body = {
+            "name": branch,
+            "push_access_level": push,
+            "merge_access_level": merge,
+            "allow_force_push": False,
+        }
+        if rule is None:
+            yield self.plan_call("protection", describe_protection(branch), ("POST", _RULES), body)
+            return
+        drifted = ["allow_force_push"] if rule["allow_force_push"] else []
+        levels = {each["access_level"] for each in rule["push_access_levels"]}
+        if max(levels, default=_NO_ONE) != push or levels - {_NO_ONE, push}:
+            drifted.append("push_access_levels")
+        if drifted:
+            replace = partial(self._replace_rule, branch, body | _merge_settings(rule))
+            yield ForgeChange(self.full_name, "protection", describe_protection(branch, drifted), replace)
+
+    def _replace_rule(self, branch: str, body: dict[str, object]) -> None:
+        """Delete and recreate a rule, because the free tier's API cannot edit access levels."""
+        self.call("DELETE", f"{_RULES}/{quote(branch, safe='')}")
+        self.call("POST", _RULES, body)
+
+
+def _merge_settings(rule: Any) -> dict[str, object]:
+    """Return the parameters that preserve who may merge under `rule`, including those of paid tiers."""
+    grants = rule["merge_access_levels"]
+    roles = [each["access_level"] for each in grants if not any(map(each.get, _GRANTEES))]
+    paid = {
+        "allowed_to_merge": [{key: each[key]} for each in grants for key in _GRANTEES if each.get(key)],
+        "code_owner_approval_required": rule.get("code_owner_approval_required"),
+    }
+    return {
+        "merge_access_level": min(roles, default=_NO_ONE),
+        **{key: each for key, each in paid.items() if each},
+    }
+
+
+def _expiry(grant: Any) -> dict[str, str]:
+    return {"expires_at": grant["expires_at"]} if grant.get("expires_at") else {}
+
+
+def _parse_merge_request(data: Any) -> PullRequest:
+    from_fork = data["source_project_id"] != data["target_project_id"]
+    return PullRequest(data["iid"], data["web_url"], data["source_branch"], data["sha"], from_fork)

@@ -1,0 +1,98 @@
+"""The planned settings have their intended effect on a real Gitea."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from gitmesh.forge.base import DeployKey, Forge
+from gitmesh.forge.client import ForgeError, ForgeProblem
+from gitmesh.forge.connect import detect_kind, open_forge
+from gitmesh.forge.settings import plan_access, plan_keys, plan_protection, plan_repositories
+from tests.forge.gitea_server import ADMIN, SETUP_SCOPES, GiteaServer, generate_key, running_gitea
+from tests.forge.plans import apply, changes
+
+pytestmark = pytest.mark.real
+CHECK = "check / check (pull_request)"
+
+
+@pytest.fixture(scope="module")
+def gitea() -> Iterator[GiteaServer]:
+    with running_gitea(page_size=2) as server:
+        yield server
+
+
+def create_repositories(gitea: GiteaServer, name: str) -> tuple[Forge, Forge]:
+    origin = open_forge("gitea", f"{gitea.url}/{name}", gitea.create_token(*SETUP_SCOPES))
+    mailbox = origin.sibling(f"{origin.name}-mailbox")
+    assert apply(plan_repositories(origin, mailbox)) == ["repository"] * 2
+    apply(plan_access(origin, mailbox))
+    return origin, mailbox
+
+
+def test_kind_is_detected(gitea: GiteaServer) -> None:
+    assert detect_kind(f"{gitea.url}/acme/mesh.git") == "gitea"
+
+
+def test_bad_tokens_create_nothing(gitea: GiteaServer) -> None:
+    narrow = gitea.create_token("read:repository", "read:user")
+    for token, problem in {"0" * 40: ForgeProblem.BAD_TOKEN, narrow: ForgeProblem.FORBIDDEN}.items():
+        origin = open_forge("gitea", f"{gitea.url}/acme/denied", token)
+        with pytest.raises(ForgeError) as caught:
+            apply(plan_repositories(origin, origin.sibling("denied-mailbox")))
+        assert caught.value.problem is problem
+        assert token not in caught.value.message
+    assert open_forge("gitea", origin.url, gitea.token).repository() is None
+
+
+def test_drift_is_corrected_and_stricter_settings_are_kept(gitea: GiteaServer) -> None:
+    origin, mailbox = create_repositories(gitea, f"{ADMIN}/drift")
+    apply(plan_protection(origin, CHECK, "deploy"))
+    assert changes(plan_protection(origin, CHECK, "deploy")) == changes(plan_access(origin, mailbox)) == []
+    edits = {
+        "enable_push": True,
+        "required_approvals": 2,
+        "status_check_contexts": ["lint"],
+        "unprotected_file_patterns": "**",
+    }
+    origin.call("PATCH", "/branch_protections/main", edits)
+    mailbox.call("PATCH", "", {"has_actions": True})
+    assert apply(plan_protection(origin, CHECK, "deploy")) == ["protection"]
+    assert apply(plan_access(origin, mailbox)) == ["ci"]
+    rule = origin.read("/branch_protections/main")
+    assert [rule[key] for key in edits] == [False, 2, ["lint", CHECK], ""]
+    assert not mailbox.read()["has_actions"]
+
+
+def test_teammates_can_read_the_mailbox(gitea: GiteaServer) -> None:
+    origin, mailbox = create_repositories(gitea, "acme/team")
+    views = []
+    for name in ("collaborator", "member"):
+        gitea.create_user(name)
+        views.append(open_forge("gitea", mailbox.url, gitea.create_token("read:repository", user=name)))
+    team = gitea.api("POST", "/orgs/acme/teams", {"name": "ops", "units_map": {"repo.code": "write"}})
+    gitea.api("PUT", f"/teams/{team['id']}/members/member")
+    origin.call("PUT", "/teams/ops")
+    origin.call("PUT", "/collaborators/collaborator", {"permission": "write"})
+    assert not any(each.repository() for each in views)
+    assert apply(plan_access(origin, mailbox)) == ["reader"] * 2
+    assert all(each.repository() for each in views)
+    assert not views[0].read()["permissions"]["push"]
+    assert changes(plan_access(origin, mailbox)) == []
+
+
+def test_keys_are_reconciled_across_pages(gitea: GiteaServer, tmp_path: Path) -> None:
+    origin, _ = create_repositories(gitea, "acme/keys")
+    foreign, *keys = (DeployKey(name, generate_key(tmp_path / name), False) for name in "abcde")
+    origin.add_deploy_key(foreign)
+    origin.add_deploy_key(DeployKey("gitmesh b", keys[0].key, True))
+    apply(plan_keys(origin, keys))
+    assert changes(plan_keys(origin, keys, None)) == []
+    assert apply(plan_keys(origin, [], ["a", "e"])) == ["key"]
+    apply(plan_keys(origin, keys[:1], None))
+    assert {each.title: each.writable for each in origin.deploy_keys().values()} == {
+        "a": False,
+        "gitmesh b": False,
+    }
