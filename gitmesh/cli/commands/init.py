@@ -96,6 +96,10 @@ def init(
     mailbox = _option_or_prompt(
         mailbox, "--mailbox", "URL of an empty repository for node reports, with Actions disabled"
     )
+    for option, url in (("--origin", origin), ("--mailbox", mailbox)):
+        scheme, separator, _ = url.partition("://")
+        if separator and scheme not in ("ssh", "git+ssh", "ssh+git", "https", "file"):
+            raise UsageError(f"{option} uses {scheme}://, which nodes do not accept\nuse an SSH or HTTPS URL")
     if forge != "bare" and mailbox == origin:
         raise UsageError(
             "on a forge, --mailbox must be a separate repository with Actions disabled, "

@@ -136,6 +136,8 @@ def test_without_a_terminal_each_missing_answer_is_named(tmp_path: Path, missing
         ({"--node": "n\u0456"}, 2, "--node must be a name"),
         ({"--approve": "operators"}, 2, "--operator KEY.pub"),
         (GITHUB | {"--forge": "gitea", "--controller": "ci"}, 2, "GitHub or GitLab"),
+        ({"--origin": "http://git.example.org/hellas.git"}, 2, "--origin"),
+        ({"--mailbox": "git://git.example.org/mailbox.git"}, 2, "--mailbox"),
         ({"--forge": "github"}, 2, "--mailbox"),
         ({"--forge": "github", "--mailbox": BARE["--origin"]}, 2, "--mailbox"),
     ],
