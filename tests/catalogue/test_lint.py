@@ -17,6 +17,7 @@ from gitmesh.assets import asset
 from gitmesh.catalogue.lint import lint
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
+from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.yaml.document import read
 from tests.cases.test_explain_examples import blocks, write_page_mesh
 from tests.cli.small_mesh import commit, git
@@ -286,3 +287,24 @@ def test_mismatched_database_name_warns(tmp_path: Path, server: str) -> None:
     file = folder / f"modules/{server}/module.yaml"
     file.write_text(file.read_text().replace("database: '${consumer:as}'", "database: '${consumer:as}_db'"))
     assert "database `${consumer:as}`, but the module serves a different name" in run(folder).output
+
+
+@pytest.mark.rule("A2")
+def test_imported_names_only_warn_but_added_names_are_refused(tmp_path: Path) -> None:
+    imported = module(env="{API: api.example.com}")
+    drafted = read("module.yaml", imported["modules/app/module.yaml"].encode())[0]
+    write_files(
+        tmp_path, imported | {"modules/app/imported.yaml": json.dumps({"drafted": drafted, "beside": {}})}
+    )
+    assert lint_refusals(tmp_path, code=0) == []
+    assert "name-written-out" in run(tmp_path).output
+    write_files(tmp_path, module(env="{API: api.example.com, PROXY_HOST: proxy.example.com}"))
+    assert [each[0] for each in lint_refusals(tmp_path)] == ["name-written-out"]
+
+
+def test_node_may_be_named_like_a_word_in_a_bundled_module(tmp_path: Path) -> None:
+    folder = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
+    assert not lint(open_tree(folder).files).refusals
+    write_files(folder, {"nodes/test.yaml": "address: 10.7.0.99\n"})
+    assert lint(open_tree(folder).files).refusals
+    assert lint_refusals(folder, code=0) == []

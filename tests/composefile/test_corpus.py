@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.inherited_findings import downgrade_inherited
+from gitmesh.catalogue.lint import lint
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.common.services import container_names
 from gitmesh.composefile.common.value import UNSET
@@ -216,6 +218,17 @@ def open_refusals(there: Checkout, name: str, done: ModuleDraft) -> list[Refusal
             return rest
 
 
+def lint_refusals(there: Checkout, name: str, done: ModuleDraft) -> list[str]:
+    """Return the reasons for which CI's lint would reject the module, if `import` writes one."""
+    if not done.module["containers"] and "jobs" not in done.module:
+        return []
+    files = {
+        path: blob for path, blob in there.files.items() if not path.startswith(("modules/", "assignments/"))
+    }
+    files |= {f"modules/{name}/{path}": blob for path, blob in initial_files(done).items()}
+    return [f"{each.code.value}: {each.message}" for each in downgrade_inherited(lint(files), files).refusals]
+
+
 def _apply_answer(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
     """Apply the answer that a user would give to `refusal`, and return whether there is one."""
     key = refusal.subject.rpartition(f"{name}@athens.")[2]
@@ -366,11 +379,8 @@ def test_compose_files_of_projects_become_modules_that_resolve(
     assert_documented(OF_ROUTES, counted)
 
 
-@pytest.mark.real
-def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
-    """Compare images, variables, mounts, ports and commands; each must be imported or reported."""
-    require(PROGRAM, "no docker-compose (conda-forge has it)")
-    folder = tmp_path_factory.mktemp("composefile")
+def write_projects(folder: Path) -> list[Path]:
+    """Write each template and Compose file into a directory of its own, and return the directories."""
     projects = []
     for source in sorted(each for each in shared("templates").iterdir() if each.is_dir()):
         projects.append(write_template(source, folder / source.name).folder)
@@ -378,6 +388,24 @@ def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
         projects.append(folder / f"of-{source.stem}")
         projects[-1].mkdir()
         (projects[-1] / "compose.yaml").write_bytes(source.read_bytes())
+    return projects
+
+
+def test_imported_modules_pass_the_lint(tmp_path_factory: pytest.TempPathFactory) -> None:
+    projects, there, refused = write_projects(tmp_path_factory.mktemp("composefile")), mesh(), []
+    for each in projects:
+        done = draft_module(load([each / "compose.yaml"]), "app", there.mesh, images=AnyImageRegistry())
+        refused += [f"{each}: {one}" for one in lint_refusals(there, "app", done)]
+    assert not refused, "\n".join(refused)
+    assert len(projects) > 300
+
+
+@pytest.mark.real
+def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
+    """Compare images, variables, mounts, ports and commands; each must be imported or reported."""
+    require(PROGRAM, "no docker-compose (conda-forge has it)")
+    folder = tmp_path_factory.mktemp("composefile")
+    projects = write_projects(folder)
     compared, lost, there = 0, [], mesh().mesh
     for each in projects:
         with suppress(OfficialParserError):

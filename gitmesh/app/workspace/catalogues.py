@@ -71,6 +71,10 @@ def lint_folder(
         found = LintResult((), retired_uses(tree.files), kinds=("retired",))
     else:
         found = linted(tree.files, tree.refusals, plaintext_password_warnings)
+    if found.refusals:
+        from gitmesh.app.workspace.inherited_findings import downgrade_inherited  # loads the importer
+
+        found = downgrade_inherited(found, tree.files)
     return found, tree.files
 
 

@@ -63,7 +63,8 @@ def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
     current repository.
 
     Hard-coded names and paths are refused unless the module lists them with a reason. These exemptions, and
-    secrets passed in an env-file, are counted. Suspicious settings that may still work produce warnings.
+    secrets passed in an env-file, are counted. Suspicious settings that may still work produce warnings, as
+    do names and paths that a module already had when it was imported or bundled.
 
     Exit codes: 0 clean, with or without warnings; 3 refused.
     """
