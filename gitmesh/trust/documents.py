@@ -9,6 +9,7 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
+from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.frozen_text import parse_purged, purged_message
 from gitmesh.core.model.transfer import TransferProgress
@@ -419,6 +420,7 @@ class Report(Struct, frozen=True):
     conditions: tuple[Condition, ...] | None = None
     keys: Mapping[Identity, Time] | None = None
     transfers: Mapping[str, TransferProgress] | None = None
+    backups: BackupReport | None = None
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

@@ -29,6 +29,7 @@ _INSTALLED_DIGEST = f"{VENV}/installed.sha256"
 PACKAGES = (
     *("ca-certificates", "git", "openssh-client", "openssh-server", "python3-venv", "dbus", "iproute2"),
     *("podman", "netavark", "aardvark-dns", "catatonit", "iptables", "wireguard-tools", "rsync"),
+    "restic",
     "nftables",  # netavark on Debian 13 needs this to start containers, but only recommends it
 )
 USERSPACE_WIREGUARD = "wireguard-go"

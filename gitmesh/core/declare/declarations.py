@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.contract.values import narrow
+from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.model.data_copy import COPIED, copy_commands, import_command, stamp_of
 from gitmesh.core.model.declaration import (
@@ -97,6 +98,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
         at = mesh.assignments[id_].node
         on_node.setdefault(at, {})[id_] = _with_guards(spec, at) if spec.bring else spec
     declarations, peers = {}, _wireguard_peers(mesh)
+    backups = build_backup_specs(resolution, specs)
     for name, node in sorted(mesh.nodes.items()):
         assignments = on_node.get(name, {})
         bare = Declaration(
@@ -112,6 +114,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             registries=registries_of(mesh, name, assignments),
             purging=_orphans_to_purge(resolution, name),
             gitmesh=mesh.gitmesh,
+            backup=backups.get(name),
         )
         declarations[name] = _with_hole_specs(resolution, bare)
     return declarations
@@ -465,6 +468,7 @@ def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
         *(hole for spec in bare.assignments.values() for hole in assignment_holes(spec)),
     )
     presents = {hole.secret for hole in found if not isinstance(hole, AnswerHole)}
+    presents |= bare.backup.secrets if bare.backup else set()
     provisions = [each for spec in bare.assignments.values() for each in spec.provides.values()]
     applies = {
         consumer.secret

@@ -12,6 +12,7 @@ from typing import assert_never
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.model.backup import BackupSpec
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
@@ -413,6 +414,7 @@ class Declaration(Struct, frozen=True):
     """Set if the node uses the mesh's WireGuard network."""
     renamed: Mapping[str, str] = field(default_factory=dict)
     """The current names of renamed nodes, by former name."""
+    backup: BackupSpec | None = None
     transfers: Mapping[str, Transfer] = field(default_factory=dict)
     """The unfinished data transfers in which this node takes part, by ID."""
 

@@ -61,24 +61,24 @@ def formats_of(named: str | None, record: Record) -> str:
     return known[-1] if known else FIRST_RELEASE
 
 
-def raise_release_fix(named: str | None, next_step: str) -> Fix:
-    """Return a fix that raises mesh.yaml's release from `named` to 0.2.0 before `next_step`."""
+def raise_release_fix(named: str | None, next_step: str, release: str = V0_2) -> Fix:
+    """Return a fix that raises mesh.yaml's release from `named` to `release` before `next_step`."""
     advice = (
-        f"deploy a commit that only sets `gitmesh: '{V0_2}'` in mesh.yaml, then {next_step} "
+        f"deploy a commit that only sets `gitmesh: '{release}'` in mesh.yaml, then {next_step} "
         "(docs/reference/repository.md)"
     )
-    if can_read(named or FIRST_RELEASE, V0_2):
+    if can_read(named or FIRST_RELEASE, release):
         return Fix(advice)
-    edit = f"\\$a gitmesh: '{V0_2}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{V0_2}'/"
+    edit = f"\\$a gitmesh: '{release}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{release}'/"
     return Fix(advice, f'sed -i "{edit}" mesh.yaml')
 
 
-def release_needed(subject: str, message: str, at: At, named: str | None) -> Refusal:
-    """Return the refusal for a feature that needs 0.2.0 formats while mesh.yaml's release is `named`."""
+def release_needed(subject: str, message: str, at: At, named: str | None, release: str = V0_2) -> Refusal:
+    """Return the refusal for a feature that needs the formats of `release` in a mesh at `named`."""
     return Refusal(
         Code.RELEASE_NEEDED,
         subject,
-        f"{message}, which needs the formats of gitmesh {V0_2}, but the mesh uses older formats",
+        f"{message}, which needs the formats of gitmesh {release}, but the mesh uses older formats",
         at,
-        answers=(raise_release_fix(named, "deploy this change"),),
+        answers=(raise_release_fix(named, "deploy this change", release),),
     )

@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from msgspec import Struct, field
 
+from gitmesh.core.model.backup import BackupSettings
 from gitmesh.core.model.reference import Text
 from gitmesh.core.model.refusal import NOWHERE, At
 
@@ -518,6 +519,7 @@ class Mesh(Struct, frozen=True):
     choose: Mapping[str, str] = field(default_factory=dict)
     registries: Mapping[str, Registry] = field(default_factory=dict)
     rollout: RolloutPolicy | None = None
+    backup: BackupSettings | None = None
     notify: Mapping[str, str] = field(default_factory=dict)
     """Notification targets, by name."""
     gitmesh: str | None = None

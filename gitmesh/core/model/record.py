@@ -173,6 +173,7 @@ class Record(Struct, frozen=True):
     - `unassigned`: by identity, the state needed to reassign a service (`core.resolve.unassigned_data`).
     - `renamed`: the keys of renamed nodes (`core.resolve.node_renames`).
     - `purged`: recently purged resources by provider identity, oldest first.
+    - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
     """
 
     assignments: Mapping[str, AssignmentRecord] = field(default_factory=dict)
@@ -186,6 +187,7 @@ class Record(Struct, frozen=True):
     unassigned: Mapping[str, AssignmentRecord] = field(default_factory=dict)
     renamed: Mapping[str, str] = field(default_factory=dict)
     purged: Mapping[str, tuple[PurgedResource, ...]] = field(default_factory=dict)
+    backups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def of(self, assignment: str) -> AssignmentRecord:
         """Return the record of `assignment`, or an empty record if it is new."""

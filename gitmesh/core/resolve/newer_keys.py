@@ -1,4 +1,4 @@
-"""Refuse features that nodes older than 0.2.0 cannot read (A13)."""
+"""Refuse features that nodes of an older release cannot read (A13)."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gitmesh.core.definition.provides import edge_api_locations
-from gitmesh.core.model.format_versions import V0_2, can_read, release_needed
+from gitmesh.core.model.format_versions import V0_2, V0_3, can_read, release_needed
 from gitmesh.core.model.mesh import ProviderKind
-from gitmesh.core.model.refusal import Fix, Refusal
+from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Before 0.2.0, refuse WireGuard, ownerless directories, edge sockets, `tty` and new job keys."""
+    """Refuse settings that the mesh's formats cannot express."""
     mesh = draft.mesh
+    if mesh.backup and not can_read(draft.formats, V0_3):
+        at = At("mesh.yaml", ("backup",))
+        yield release_needed("mesh.yaml", "the mesh uses `backup`", at, mesh.gitmesh, V0_3)
     if can_read(draft.formats, V0_2):
         return
     if node := next((each for each in mesh.nodes.values() if each.wireguard), None):

@@ -17,6 +17,7 @@ from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Re
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 from gitmesh.core.resolve import choose as choosing
+from gitmesh.core.resolve.backups import backup_secrets, next_generations
 from gitmesh.core.resolve.bindings import (
     Binding,
     ResolvedSecret,
@@ -126,6 +127,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
     on_todays_nodes = apply_node_renames(mesh, record)
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
+    versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
 
     draft = ResolutionDraft(
         mesh=mesh,
@@ -156,7 +158,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
     return Resolution(
         mesh=mesh,
         bindings=bindings,
-        secrets=secrets | registry_credentials(mesh, demand.assignments),
+        secrets=secrets | registry_credentials(mesh, demand.assignments) | backup_secrets(mesh, versioned),
         holders=holders,
         record=with_unassigned(renamed_record, versioned),
         refusals=merge_spread_refusals(

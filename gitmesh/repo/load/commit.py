@@ -48,6 +48,7 @@ from gitmesh.repo.load.earlier_names import (
 )
 from gitmesh.repo.load.mesh_file import (
     CommitContents,
+    backup_of,
     check_mesh_file,
     check_mesh_references,
     forge_of,
@@ -193,6 +194,7 @@ class _CommitLoader:
             seats=seats,
             choose=settings.get("choose", {}),
             registries=registries_of(settings),
+            backup=backup_of(settings),
             rollout=rollout_of(settings),
             notify=notify_of(settings),
             gitmesh=settings.get("gitmesh"),

@@ -13,6 +13,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import handed_value_fix, suggest
+from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
+from gitmesh.core.model.codec import decode
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import (
@@ -26,6 +28,7 @@ from gitmesh.core.model.mesh import (
     RolloutPolicy,
 )
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, as_fixes, drop_fix, fill_fix
+from gitmesh.core.model.schedule import schedule_problem, zone_of
 from gitmesh.core.model.wording import closest_match
 
 FILE = "mesh.yaml"
@@ -85,6 +88,10 @@ def forge_of(settings: Mapping[str, Json]) -> ForgeLocation | None:
     return None if forge is None else ForgeLocation(**forge)
 
 
+def backup_of(settings: Mapping[str, Json]) -> BackupSettings | None:
+    return decode(BackupSettings, settings["backup"]) if "backup" in settings else None
+
+
 def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:
     """Return the notification targets by name. A single string is named `default`."""
     notify = settings.get("notify", {})
@@ -114,6 +121,8 @@ def check_mesh_references(settings: Mapping[str, Json], contents: CommitContents
         yield from _check_choice(contract, provider, contents)
     yield from _check_registries(settings, contents)
     yield from _check_rollout(settings, contents)
+    if backup := backup_of(settings):
+        yield from _check_backup(backup, contents)
 
 
 @cache
@@ -237,6 +246,38 @@ def _check_registries(settings: Mapping[str, Json], contents: CommitContents) ->
                     handed_value_fix(name, "supply the secret to the vault"),
                     *([suggest(name, contents.handed, "handed secret")] if contents.handed else ()),
                 ),
+            )
+
+
+def _check_backup(backup: BackupSettings, contents: CommitContents) -> Iterator[Refusal]:
+    """Yield refusals for a missing credential or host key, an invalid schedule and unknown exclusions."""
+    at = At(FILE, ("backup",))
+    if CREDENTIAL not in contents.handed:
+        supply = handed_value_fix(CREDENTIAL, "supply the credential to the vault")
+        yield _mesh_refusal("the storage has no credential yet", at, supply, code=Code.HANDED_MISSING)
+    if backup.url.startswith("sftp:") and not backup.host_key:
+        scan = Fix("fetch the server's key", f"gitmesh backup enable {backup.url}")
+        yield _mesh_refusal("SFTP storage needs `host-key`", at, scan)
+    schedule, zone = at.child("schedule").of_value(), zone_of(backup.schedule)
+    if (
+        problem := "`init` does not repeat"
+        if backup.schedule == "init"
+        else schedule_problem(backup.schedule)
+    ):
+        yield _mesh_refusal(problem, schedule, "use a schedule such as `02:00`, `Sun 04:30` or `every 6h`")
+    elif zone and zone not in time_zones():
+        yield _mesh_refusal(f"unknown time zone `{zone}`", schedule, suggest_time_zone(zone))
+    for index, entry in enumerate(backup.exclude):
+        owner, _, requirement = entry.partition("/")[0].partition(".")
+        name, place = module_of(owner), at.child("exclude", index)
+        module = contents.modules.get(name)
+        if module is None and f"modules/{name}" not in contents.broken:
+            fix = suggest(name, contents.modules, "module")
+            yield _mesh_refusal(f"there is no module `{name}`", place, fix, code=Code.KEY_UNKNOWN)
+        elif module and requirement and requirement not in module.requires:
+            fix = suggest(requirement, module.requires, "requirement")
+            yield _mesh_refusal(
+                f"{name} has no requirement `{requirement}`", place, fix, code=Code.KEY_UNKNOWN
             )
 
 

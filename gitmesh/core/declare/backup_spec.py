@@ -1,0 +1,113 @@
+"""Build each node's backup declaration, including the list of data that no backup covers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec
+from gitmesh.core.model.data_copy import server_of
+from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.schedule import in_zone
+from gitmesh.core.resolve import backups
+from gitmesh.core.resolve.resolver import Resolution, used_requirements
+
+
+def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpec]) -> dict[str, BackupSpec]:
+    """Return the backup declarations by node; none if backups are disabled."""
+    mesh = resolution.mesh
+    if mesh.backup is None:
+        return {}
+    sets: dict[str, dict[str, BackupSet]] = {node: {} for node in mesh.nodes}
+    served: dict[str, list[DumpSpec]] = {node: [] for node in mesh.nodes}
+    uncovered: dict[str, dict[str, str]] = {node: {} for node in mesh.nodes}
+    for id_ in specs:
+        if not backups.is_application(mesh, id_) or mesh.nodes[node_of(id_)].state == "revoked":
+            continue
+        found = _build_set(resolution, specs, id_)
+        uncovered[node_of(id_)].update(_uncovered_data(resolution, specs, id_, found))
+        if found.passwords and (found.directories or found.databases):
+            sets[node_of(id_)][id_] = found
+            for each in found.databases.values():
+                served[node_of(each.provider)].append(each)
+    settings = replace(mesh.backup, schedule=in_zone(mesh.backup.schedule, mesh.timezone), exclude=())
+    return {
+        node: BackupSpec(
+            settings=settings,
+            credential=backups.credential_id(node),
+            sets=sets[node],
+            served=tuple(served[node]),
+            uncovered=uncovered[node],
+        )
+        for node in mesh.nodes
+    }
+
+
+def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str) -> BackupSet:
+    mesh, spec = resolution.mesh, specs[id_]
+    read = (
+        resolution.secrets[each.secret] for each in assignment_holes(spec) if isinstance(each, SecretHole)
+    )
+    return BackupSet(
+        passwords=backups.password_ids(resolution.record, id_),
+        directories={
+            name: patterns
+            for name in spec.directories
+            if (patterns := backups.exclusions(mesh, id_, name)) is not None
+        },
+        databases=dict(_build_dumps(resolution, specs, id_)),
+        keys={
+            each.id.partition(".")[2]: each.id
+            for each in read
+            if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
+        },
+        scheduled=not any(each.adapter in backups.SQL_ADAPTERS for each in spec.provides.values()),
+    )
+
+
+def _build_dumps(
+    resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str
+) -> Iterator[tuple[str, DumpSpec]]:
+    mesh, record = resolution.mesh, resolution.record
+    for name in backups.sql_requirements(mesh, record, id_):
+        provider, resource = record.of(id_).providers[name], record.of(id_).resources[name]
+        server = server_of(mesh.name, specs, provider, resource.contract)
+        provision = specs[provider].provides[resource.contract]
+        if (
+            server
+            and provision.address
+            and provision.port
+            and backups.exclusions(mesh, id_, name) is not None
+        ):
+            dump = DumpSpec(
+                engine=server.adapter,
+                provider=provider,
+                image=specs[provider].containers[server.container.rpartition(".")[2]].image,
+                address=provision.address,
+                port=provision.port,
+                name=resource.as_,
+                password=backups.dump_password_id(record, id_, name),
+            )
+            yield name, dump
+
+
+def _uncovered_data(
+    resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str, saved: BackupSet
+) -> Iterator[tuple[str, str]]:
+    """Yield the ID of each requirement whose data is not saved, with the reason."""
+    mesh, entry = resolution.mesh, resolution.record.of(id_)
+    sql = set(backups.sql_requirements(mesh, resolution.record, id_))
+    for each in used_requirements(mesh, mesh.assignments[id_]):
+        name, provider = each.name, entry.providers.get(each.name, "")
+        if (name in specs[id_].directories or name in sql) and backups.exclusions(mesh, id_, name) is None:
+            yield f"{id_}.{name}", "excluded in mesh.yaml"
+        elif each.contract == "volume":
+            yield f"{id_}.{name}", "a volume"
+        elif each.contract == "access" and each.asks.get("allow") == "write":
+            yield f"{id_}.{name}", "a host path that the mesh does not manage"
+        elif provider in specs and name not in saved.databases:
+            has_data = mesh.contracts[each.contract].keeps_content or each.contract == "bucket"
+            if name in sql or (has_data and not specs[provider].directories):
+                yield f"{id_}.{name}", f"stored by {module_of(provider)} outside the mesh's directories"

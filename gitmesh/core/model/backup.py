@@ -1,0 +1,145 @@
+"""Backup settings, a node's backup declaration, and restore points (docs/reference/backups.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct, field
+
+CREDENTIAL = "backup-storage"
+"""The handed secret that opens the storage: `USER:PASSWORD`, or an SSH private key for SFTP."""
+DAY = 86400
+
+
+class Retention(Struct, frozen=True):
+    """How many days, weeks and months keep their newest restore point."""
+
+    daily: int = 7
+    weekly: int = 5
+    monthly: int = 12
+
+
+class BackupSettings(Struct, frozen=True):
+    """The `backup` section of mesh.yaml."""
+
+    url: str
+    host_key: str = ""
+    schedule: str = "02:00"
+    keep: Retention = Retention()
+    exclude: tuple[str, ...] = ()
+    append_only: bool = False
+    max_pause: str = "30s"
+
+
+class DumpSpec(Struct, frozen=True, kw_only=True):
+    """A database to dump with the client in its provider's `image`. `password` is a secret ID."""
+
+    engine: str
+    provider: str
+    image: str
+    address: str
+    port: int
+    name: str
+    password: str
+
+
+class BackupSet(Struct, frozen=True, kw_only=True):
+    """The contents of one application's restore points. Mappings are keyed by requirement."""
+
+    passwords: tuple[str, ...]
+    """The secret ID of each generation's repository password, oldest first. Only the last is written to."""
+    directories: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The directories to save, each with its exclusion patterns."""
+    databases: Mapping[str, DumpSpec] = field(default_factory=dict)
+    keys: Mapping[str, str] = field(default_factory=dict)
+    """The IDs of the secrets that the data depends on."""
+    scheduled: bool = True
+    """False for an SQL server, whose databases are saved with their applications."""
+
+
+class BackupSpec(Struct, frozen=True, kw_only=True):
+    """A node's part in the mesh's backups. `credential` is the ID of the storage secret."""
+
+    settings: BackupSettings
+    credential: str
+    sets: Mapping[str, BackupSet] = field(default_factory=dict)
+    """Keyed by assignment ID."""
+    served: tuple[DumpSpec, ...] = ()
+    """The databases on this node that need a dump login."""
+    uncovered: Mapping[str, str] = field(default_factory=dict)
+    """Why data is in no backup, by requirement ID."""
+
+    @property
+    def secrets(self) -> set[str]:
+        """Return the IDs of the secrets that the node needs only for backups."""
+        dumps = [*self.served, *(dump for each in self.sets.values() for dump in each.databases.values())]
+        passwords = (password for each in self.sets.values() for password in each.passwords)
+        return {self.credential, *passwords, *(each.password for each in dumps)}
+
+
+class SavedDump(Struct, frozen=True, kw_only=True):
+    """A plain SQL dump of the database `name`, at `path` in the restore point's snapshot."""
+
+    engine: str
+    image: str
+    name: str
+    path: str
+    tables: int
+
+
+class Manifest(Struct, frozen=True, kw_only=True):
+    """`manifest.json` of a restore point. Mappings are keyed by requirement, and `images` by container.
+
+    `directories` are paths in the snapshot `files`, which holds `file_count` regular files. Each of `keys` is
+    the file `keys/NAME` next to the manifest.
+    """
+
+    assignment: str
+    commit: str
+    images: Mapping[str, str] = field(default_factory=dict)
+    files: str = ""
+    file_count: int = 0
+    directories: Mapping[str, str] = field(default_factory=dict)
+    databases: Mapping[str, SavedDump] = field(default_factory=dict)
+    keys: tuple[str, ...] = ()
+    was: Mapping[str, str] = field(default_factory=dict)
+    """The original names of renamed directory requirements."""
+
+
+class Point(Struct, frozen=True, order=True, kw_only=True):
+    """A restore point. Points sort by generation first, so a former node cannot add the newest one.
+
+    `id` is the snapshot with the manifest, and `files` the one with the directories. `size` is the restored
+    size in bytes. `reason` is `schedule`, `manual` or `upgrade`.
+    """
+
+    generation: int
+    time: int
+    id: str
+    files: str = ""
+    size: int = 0
+    reason: str = "schedule"
+    commit: str = ""
+
+
+class BackupStatus(Struct, frozen=True, kw_only=True):
+    """The reported backups of one application. `points` is oldest first; times are 0 for never."""
+
+    points: tuple[Point, ...] = ()
+    due: int = 0
+    """When the next scheduled backup starts."""
+    verified: int = 0
+    read_only: bool = False
+    """Whether the last verification only read the repository, for lack of scratch space."""
+
+
+class BackupReport(Struct, frozen=True):
+    """A node's backups by assignment ID, and why other data has none."""
+
+    sets: Mapping[str, BackupStatus] = field(default_factory=dict)
+    uncovered: Mapping[str, str] = field(default_factory=dict)
+
+
+def dump_login(database: str) -> str:
+    """Return the login that dumps `database`. No identity contains a hyphen, so the name is free."""
+    return f"gitmesh-backup-{database}"

@@ -1,0 +1,106 @@
+"""Decide what each application's backups contain, and which secrets protect them.
+
+An application starts a new *generation*, with its own repository and password, whenever it runs under another
+node key. Its node receives the passwords of all generations, and a former node knows only the old ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.backup import CREDENTIAL
+from gitmesh.core.model.declaration import MESH_MODULE
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.record import Record
+from gitmesh.core.resolve.bindings import ResolvedSecret
+
+SQL_ADAPTERS = ("postgres", "mariadb")
+_MESH_SEATS = frozenset({"mesh-vault", "mesh-git", "mesh-controller"})
+
+
+def is_application(mesh: Mesh, id_: str) -> bool:
+    """Return False for the mesh's own services, whose directories may hold private keys (C3)."""
+    return not _MESH_SEATS.intersection(mesh.modules[module_of(id_)].seats)
+
+
+def exclusions(mesh: Mesh, id_: str, requirement: str) -> tuple[str, ...] | None:
+    """Return the patterns excluded inside a requirement's data, or None if all of it is excluded."""
+    names = {name for each in (id_, module_of(id_)) for name in (each, f"{each}.{requirement}")}
+    entries = (each.partition("/") for each in (mesh.backup.exclude if mesh.backup else ()))
+    patterns = tuple(pattern for name, _, pattern in entries if name in names)
+    return None if "" in patterns else patterns
+
+
+def sql_requirements(mesh: Mesh, record: Record, id_: str) -> Iterator[str]:
+    """Yield the assignment's requirements that a PostgreSQL or MariaDB server satisfies."""
+    entry = record.of(id_)
+    for name, resource in entry.resources.items():
+        module = mesh.modules.get(module_of(entry.providers.get(name, "")))
+        provision = module.provides.get(resource.contract) if module else None
+        if provision and provision.provisioner and provision.provisioner.adapter in SQL_ADAPTERS:
+            yield name
+
+
+def next_generations(mesh: Mesh, before: Record, record: Record) -> Mapping[str, tuple[str, ...]]:
+    """Return, by identity, the node key of each generation. Entries outlive their assignment."""
+    generations = dict(before.backups)
+    for id_, entry in record.assignments.items() if mesh.backup else ():
+        node, known = mesh.nodes[node_of(id_)], generations.get(entry.as_, ())
+        has_data = entry.places or any(sql_requirements(mesh, record, id_))
+        if has_data and is_application(mesh, id_) and node.keys and known[-1:] != (node.keys.sign,):
+            generations[entry.as_] = (*known, node.keys.sign)
+    return generations
+
+
+def password_ids(record: Record, id_: str) -> tuple[str, ...]:
+    """Return the secret ID of each generation's repository password, oldest first."""
+    count = len(record.backups.get(record.of(id_).as_, ()))
+    return tuple(f"{id_}.mesh-backup-{generation}" for generation in range(1, count + 1))
+
+
+def dump_password_id(record: Record, id_: str, requirement: str) -> str:
+    """Return the secret ID of a dump login's password, which changes with the generation."""
+    return f"{id_}.mesh-dump-{len(password_ids(record, id_))}-{requirement[-48:]}"
+
+
+def credential_id(node: str) -> str:
+    return f"{MESH_MODULE}@{node}.{CREDENTIAL}"
+
+
+def backup_secrets(mesh: Mesh, record: Record) -> dict[str, ResolvedSecret]:
+    """Return the storage credential of each node and the passwords of each application, by ID."""
+    if mesh.backup is None:
+        return {}
+    found = [
+        replace(
+            _generated_secret(credential_id(node)),
+            kind="handed",
+            handed=CREDENTIAL,
+            schema={"type": "string", "lines": "many", "minLength": 3},
+        )
+        for node in mesh.nodes
+    ]
+    for id_ in record.assignments:
+        if passwords := password_ids(record, id_):
+            dumps = (dump_password_id(record, id_, name) for name in sql_requirements(mesh, record, id_))
+            found += map(_generated_secret, (*passwords, *dumps))
+    return {each.id: each for each in found}
+
+
+def _generated_secret(id_: str) -> ResolvedSecret:
+    return ResolvedSecret(
+        id=id_,
+        kind="made",
+        assignment=id_.partition(".")[0],
+        contract="secret",
+        field="value",
+        schema={"type": "string"},
+        form="alnum",
+        length=None,
+        takes="start",
+        rotation="never",
+        own=True,
+    )

@@ -1,0 +1,1 @@
+"""Restore points in restic repositories: taking, listing, verifying and expiring them."""

@@ -1,0 +1,237 @@
+"""Run restic 0.14 or later on one repository, with secrets only in its environment or in memory."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from enum import StrEnum
+from pathlib import Path
+from urllib.parse import quote, urlsplit
+
+from msgspec import Struct
+
+from gitmesh import fsops
+from gitmesh.core.model.mesh import Json
+from gitmesh.trust.secret import Secret
+
+MEMORY = next(filter(os.path.isdir, ["/dev/shm"]), None)  # noqa: S108 - only passed to tempfile
+"""The directory for temporary files that are secret or must be writable on a full disk."""
+LONG_SECONDS = 24 * 3600
+"""The time limit for commands that transfer data."""
+SHORT_SECONDS = 60
+"""The time limit for other commands. restic 0.17 and later would retry for 15 minutes."""
+
+
+class Cause(StrEnum):
+    """Why a backup or its verification failed."""
+
+    UNREACHABLE = "unreachable"
+    DENIED = "denied"
+    FULL = "full"
+    LOCKED = "locked"
+    CORRUPT = "corrupt"
+    MISSING = "missing"
+    DISK_FULL = "disk-full"
+    DUMP = "dump"
+    TIMEOUT = "timeout"
+    INTERRUPTED = "interrupted"
+    OTHER = "other"
+
+
+_PATTERNS = {
+    Cause.LOCKED: r"is already locked",
+    Cause.FULL: r"insufficient storage|quota|Save\(.*(no space|storage ?full|\(507\))",
+    Cause.DISK_FULL: r"no space left",
+    Cause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
+    Cause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (refused|reset|lost)|x509:",
+    Cause.MISSING: r"unable to open config file.*(does not exist|no such file)",
+    Cause.CORRUPT: r"verification failed|invalid data|contains errors|does not (match|exist)|not found in",
+}
+"""restic's messages, most specific first. Version 0.14 exits with 1 for all of them."""
+_SUMMARIES = {
+    Cause.LOCKED: "the repository is locked",
+    Cause.FULL: "the storage is full",
+    Cause.DISK_FULL: "the node's disk is full",
+    Cause.DENIED: "the storage denied access",
+    Cause.UNREACHABLE: "the storage is unreachable",
+    Cause.MISSING: "the repository does not exist",
+    Cause.CORRUPT: "the repository is damaged",
+}
+
+
+class BackupError(Exception):
+    """A backup operation failed. The message is one line and contains no secret."""
+
+    def __init__(self, message: str, cause: Cause = Cause.OTHER) -> None:
+        super().__init__(message)
+        self.cause = cause
+
+
+class BackupStorage(Struct, frozen=True):
+    """A backup location. `cache` is restic's cache directory; without one, nothing is cached."""
+
+    url: str
+    credential: Secret
+    host_key: str = ""
+    cache: Path | None = None
+
+
+class Saved(Struct, frozen=True):
+    """A new snapshot, with the number and total size of its regular files."""
+
+    id: str = ""
+    files: int = 0
+    size: int = 0
+
+
+class Repository(Struct, frozen=True):
+    """The restic repository `name` below a storage's URL. All methods raise `BackupError`."""
+
+    storage: BackupStorage
+    name: str
+    password: Secret
+
+    def exists(self) -> bool:
+        """Return whether the repository exists. Only a definite answer from the storage counts as no."""
+        try:
+            self.run("cat", "config", "--no-lock", limit=SHORT_SECONDS)
+        except BackupError as error:
+            if error.cause is not Cause.MISSING:
+                raise
+            return False
+        return True
+
+    def ensure(self) -> None:
+        """Create the repository if it does not exist."""
+        if not self.exists():
+            self.run("init", limit=SHORT_SECONDS)
+
+    def backup(self, *arguments: str, cwd: Path | None = None, limit: float = LONG_SECONDS) -> Saved:
+        """Save a snapshot. The fixed host name lets restic find its parent after a node is renamed."""
+        output = self.run("backup", "--json", "--host=gitmesh", *arguments, cwd=cwd, limit=limit)
+        summary = json.loads(output.splitlines()[-1])
+        files = sum(summary[f"files_{each}"] for each in ("new", "changed", "unmodified"))
+        return Saved(summary["snapshot_id"][:8], files, summary["total_bytes_processed"])
+
+    def snapshots(self) -> list[Json]:
+        """Return the output of `restic snapshots --json`."""
+        return json.loads(self.run("snapshots", "--json", "--no-lock", limit=5 * SHORT_SECONDS)) or []
+
+    def restore(self, snapshot: str, target: Path) -> None:
+        """Restore into the new directory `target`, bypassing the cache, which would hide damaged storage."""
+        self.run("restore", "--no-lock", "--no-cache", f"--target={target}", "--", snapshot)
+
+    def dump(self, snapshot: str, path: str) -> bytes:
+        """Return one small file of a snapshot."""
+        return self.run("dump", "--no-lock", "--", snapshot, path, limit=5 * SHORT_SECONDS)
+
+    def forget(self, snapshots: Iterable[str], *, prune: bool = True) -> None:
+        """Delete snapshots and, with `prune`, the data that only they use."""
+        if ids := sorted(snapshots):
+            self.run("forget", *(["--prune"] if prune else []), "--", *ids)
+
+    def run(self, *arguments: str, cwd: Path | None = None, limit: float = LONG_SECONDS) -> bytes:
+        """Run a restic command and return its output. Locks of dead processes are removed."""
+        try:
+            return self._run_once(arguments, cwd, limit)
+        except BackupError as error:
+            if error.cause is not Cause.LOCKED:
+                raise
+        self._run_once(("unlock",), None, SHORT_SECONDS)
+        return self._run_once(arguments, cwd, limit)
+
+    def _run_once(self, arguments: tuple[str, ...], cwd: Path | None, limit: float) -> bytes:
+        cache = self.storage.cache
+        caching = ["--no-cache"] if cache is None else [f"--cache-dir={cache}", "--cleanup-cache"]
+        inherited = {key: each for key, each in os.environ.items() if not key.startswith(("RESTIC_", "AWS_"))}
+        with self._connection() as (options, environment), tempfile.TemporaryFile(dir=MEMORY) as errors:
+            try:
+                process = subprocess.Popen(
+                    ["restic", "--quiet", *caching, *options, *arguments],
+                    env={**inherited, **environment, "RESTIC_PASSWORD": self.password.text()},
+                    cwd=cwd,
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.PIPE,
+                    stderr=errors,
+                )
+            except FileNotFoundError:
+                raise BackupError("restic is not installed; run: apt-get install restic") from None
+            output = _finish(process, limit)
+            if output is not None and process.returncode == 0:
+                return output
+            errors.seek(max(0, errors.seek(0, os.SEEK_END) - (1 << 16)))
+            raise self._explain(
+                arguments[0], errors.read().decode(errors="replace"), timed_out=output is None
+            )
+
+    @contextmanager
+    def _connection(self) -> Iterator[tuple[list[str], dict[str, str]]]:
+        """Yield restic's options and environment variables for reaching the repository."""
+        url, credential = (
+            f"{self.storage.url.rstrip('/')}/{self.name}",
+            self.storage.credential.text().strip(),
+        )
+        if url.startswith("sftp:"):
+            with _ssh_command(url, credential, self.storage.host_key) as command:
+                yield [f"--option=sftp.command={command}"], {"RESTIC_REPOSITORY": url}
+            return
+        user, _, password = credential.partition(":")
+        if url.startswith("rest:"):  # restic 0.14 reads this login only from the URL
+            login = f"://{quote(user, safe='')}:{quote(password, safe='')}@"
+            yield [], {"RESTIC_REPOSITORY": url.replace("://", login, 1) + "/"}
+        elif url.startswith("s3:") and not (user and password):
+            # restic would look for other credentials, including those of a cloud machine's own role.
+            raise BackupError("the storage credential must have the form KEY_ID:SECRET", Cause.DENIED)
+        else:
+            yield [], {"RESTIC_REPOSITORY": url, "AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password}
+
+    def _explain(self, command: str, output: str, *, timed_out: bool) -> BackupError:
+        """Return the error that restic's `output` describes."""
+        lines = re.sub(r"://[^/\s]*@", "://", output).strip().splitlines()
+        for cause, pattern in _PATTERNS.items():
+            if line := next((each for each in reversed(lines) if re.search(pattern, each, re.I)), None):
+                return BackupError(f"{_SUMMARIES[cause]}: {line.strip()[:300]}", cause)
+        detail = "; ".join(each.strip()[:200] for each in lines[:2]) or "no output"
+        if timed_out:
+            return BackupError(f"restic {command} timed out: {detail}", Cause.TIMEOUT)
+        return BackupError(f"restic {command} failed: {detail}")
+
+
+def _finish(process: subprocess.Popen[bytes], limit: float) -> bytes | None:
+    """Return the process's output, or stop it and return None after `limit` seconds."""
+    with process:
+        try:
+            return process.communicate(timeout=limit)[0]
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            process.send_signal(signal.SIGINT)  # lets restic remove its lock
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(2)
+            process.kill()
+
+
+def sftp_address(url: str) -> tuple[str, str, int]:
+    """Return the user, host and port of `sftp:USER@HOST:PATH` or `sftp://USER@HOST:PORT/PATH`."""
+    parts = urlsplit(url if url.startswith("sftp://") else "//" + url.split(":")[1])
+    return parts.username or "", parts.hostname or "", parts.port or 22
+
+
+@contextmanager
+def _ssh_command(url: str, key: str, host_key: str) -> Iterator[str]:
+    """Yield an ssh command that uses only `key` and accepts only `host_key`."""
+    user, host, port = sftp_address(url)
+    with tempfile.TemporaryDirectory(prefix="gitmesh-", dir=MEMORY) as folder:
+        for name, text in (("key", key), ("hosts", f"storage {host_key}")):
+            fsops.write(Path(folder, name), f"{text}\n".encode(), 0o600)
+        yield (
+            f"ssh -F none -i {folder}/key -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
+            f"-oUserKnownHostsFile={folder}/hosts -oGlobalKnownHostsFile=none -oStrictHostKeyChecking=yes "
+            f"-oConnectTimeout=20 -oServerAliveInterval=30 -l {user} -p {port} -s -- {host} sftp"
+        )
