@@ -16,7 +16,7 @@ from gitmesh import fsops
 from gitmesh.core.model.backup import DAY, Manifest, Point, Retention
 from gitmesh.core.model.codec import DecodeError, decode_document
 from gitmesh.core.model.mesh import Json
-from gitmesh.host.backup.restic import BackupError, BackupStorage, Cause, Repository
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.trust.secret import Secret
 
 MANIFEST = "manifest.json"
@@ -56,7 +56,7 @@ def _snapshots(repository: Repository) -> list[Json]:
     try:
         return repository.snapshots()
     except BackupError as error:
-        if error.cause is not Cause.MISSING:
+        if error.cause is not BackupCause.MISSING:
             raise
         return []
 
@@ -112,7 +112,9 @@ def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoin
         document = json.loads(_restored_path(folder / "point", MANIFEST).read_bytes())
         manifest = decode_document(Manifest, document, MANIFEST)
     except (ValueError, DecodeError) as error:
-        raise BackupError(f"the restore point has an invalid manifest: {error}", Cause.CORRUPT) from None
+        raise BackupError(
+            f"the restore point has an invalid manifest: {error}", BackupCause.CORRUPT
+        ) from None
     keys = {}
     for name in manifest.keys:
         file = _restored_path(folder / "point", f"keys/{name}")
@@ -122,7 +124,7 @@ def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoin
         repository.restore(manifest.files, folder / "files")
         found = sum(each.is_file(follow_symlinks=False) for each in walk([folder / "files"]))
         if found != manifest.file_count:
-            raise BackupError(f"{found} of {manifest.file_count} files were restored", Cause.CORRUPT)
+            raise BackupError(f"{found} of {manifest.file_count} files were restored", BackupCause.CORRUPT)
     return FetchedPoint(
         manifest=manifest,
         directories={name: _restored_path(folder / "files", at) for name, at in manifest.directories.items()},
@@ -137,7 +139,7 @@ def _restored_path(folder: Path, path: str) -> Path:
     """Return a restored path. A former node may have written the point, so it must stay inside `folder`."""
     found = (folder / path.lstrip("/")).resolve()
     if not found.is_relative_to(folder.resolve()) or not found.exists():
-        raise BackupError(f"the restore point lacks {path}", Cause.CORRUPT)
+        raise BackupError(f"the restore point lacks {path}", BackupCause.CORRUPT)
     return found
 
 

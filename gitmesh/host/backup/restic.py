@@ -28,7 +28,7 @@ SHORT_SECONDS = 60
 """The time limit for other commands. restic 0.17 and later would retry for 15 minutes."""
 
 
-class Cause(StrEnum):
+class BackupCause(StrEnum):
     """Why a backup or its verification failed."""
 
     UNREACHABLE = "unreachable"
@@ -45,30 +45,30 @@ class Cause(StrEnum):
 
 
 _PATTERNS = {
-    Cause.LOCKED: r"is already locked",
-    Cause.FULL: r"insufficient storage|quota|Save\(.*(no space|storage ?full|\(507\))",
-    Cause.DISK_FULL: r"no space left",
-    Cause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
-    Cause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (refused|reset|lost)|x509:",
-    Cause.MISSING: r"unable to open config file.*(does not exist|no such file)",
-    Cause.CORRUPT: r"verification failed|invalid data|contains errors|does not (match|exist)|not found in",
+    BackupCause.LOCKED: r"is already locked",
+    BackupCause.FULL: r"insufficient storage|quota|Save\(.*(no space|storage ?full|\(507\))",
+    BackupCause.DISK_FULL: r"no space left",
+    BackupCause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
+    BackupCause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (re|lost)|x509:",
+    BackupCause.MISSING: r"unable to open config file.*(does not exist|no such file)",
+    BackupCause.CORRUPT: r"verification fail|invalid data|contains errors|not (match|exist|found in)",
 }
 """restic's messages, most specific first. Version 0.14 exits with 1 for all of them."""
 _SUMMARIES = {
-    Cause.LOCKED: "the repository is locked",
-    Cause.FULL: "the storage is full",
-    Cause.DISK_FULL: "the node's disk is full",
-    Cause.DENIED: "the storage denied access",
-    Cause.UNREACHABLE: "the storage is unreachable",
-    Cause.MISSING: "the repository does not exist",
-    Cause.CORRUPT: "the repository is damaged",
+    BackupCause.LOCKED: "the repository is locked",
+    BackupCause.FULL: "the storage is full",
+    BackupCause.DISK_FULL: "the node's disk is full",
+    BackupCause.DENIED: "the storage denied access",
+    BackupCause.UNREACHABLE: "the storage is unreachable",
+    BackupCause.MISSING: "the repository does not exist",
+    BackupCause.CORRUPT: "the repository is damaged",
 }
 
 
 class BackupError(Exception):
     """A backup operation failed. The message is one line and contains no secret."""
 
-    def __init__(self, message: str, cause: Cause = Cause.OTHER) -> None:
+    def __init__(self, message: str, cause: BackupCause = BackupCause.OTHER) -> None:
         super().__init__(message)
         self.cause = cause
 
@@ -102,7 +102,7 @@ class Repository(Struct, frozen=True):
         try:
             self.run("cat", "config", "--no-lock", limit=SHORT_SECONDS)
         except BackupError as error:
-            if error.cause is not Cause.MISSING:
+            if error.cause is not BackupCause.MISSING:
                 raise
             return False
         return True
@@ -141,7 +141,7 @@ class Repository(Struct, frozen=True):
         try:
             return self._run_once(arguments, cwd, limit)
         except BackupError as error:
-            if error.cause is not Cause.LOCKED:
+            if error.cause is not BackupCause.LOCKED:
                 raise
         self._run_once(("unlock",), None, SHORT_SECONDS)
         return self._run_once(arguments, cwd, limit)
@@ -187,7 +187,7 @@ class Repository(Struct, frozen=True):
             yield [], {"RESTIC_REPOSITORY": url.replace("://", login, 1) + "/"}
         elif url.startswith("s3:") and not (user and password):
             # restic would look for other credentials, including those of a cloud machine's own role.
-            raise BackupError("the storage credential must have the form KEY_ID:SECRET", Cause.DENIED)
+            raise BackupError("the storage credential must have the form KEY_ID:SECRET", BackupCause.DENIED)
         else:
             yield [], {"RESTIC_REPOSITORY": url, "AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password}
 
@@ -199,7 +199,7 @@ class Repository(Struct, frozen=True):
                 return BackupError(f"{_SUMMARIES[cause]}: {line.strip()[:300]}", cause)
         detail = "; ".join(each.strip()[:200] for each in lines[:2]) or "no output"
         if timed_out:
-            return BackupError(f"restic {command} timed out: {detail}", Cause.TIMEOUT)
+            return BackupError(f"restic {command} timed out: {detail}", BackupCause.TIMEOUT)
         return BackupError(f"restic {command} failed: {detail}")
 
 
