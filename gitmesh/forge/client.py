@@ -75,6 +75,14 @@ class ApiClient:
                 return None
             raise
 
+    def find_text(self, path: str) -> str:
+        """Return the file at `path`, or "" if it does not exist."""
+        status, _, content = self._send("GET", path, None)
+        if status not in (200, 404):
+            problem, summary, _ = self._diagnose(status, None)
+            raise ForgeError(problem, f"{summary} (GET {self.url}{path}: HTTP {status})")
+        return content.decode(errors="replace") if status == 200 else ""
+
     def paginate(self, path: str, **query: str) -> Iterator[Any]:
         """Yield the items of every page. Requests pages by number, since a link may name another host."""
         seen = 0

@@ -130,6 +130,17 @@ class GitLab(Forge):
                 return
         self.call("POST", notes, body)
 
+    def finished_job(self, number: int, name: str) -> tuple[int, str] | None:
+        """Return the ID and commit of a job in a merge request's newest pipeline, unless a fork ran it."""
+        for pipeline in self.read(f"/merge_requests/{number}/pipelines")[:1]:
+            for job in self.api.find(f"{self.path}/pipelines/{pipeline['id']}/jobs?per_page=100") or ():
+                if job["name"] == name and job["status"] in ("success", "failed"):
+                    return job["id"], pipeline["sha"]
+        return None
+
+    def job_artifact(self, job: int, name: str) -> str:
+        return self.api.find_text(f"{self.path}/jobs/{job}/artifacts/{name}")
+
     def set_status(self, commit: str, context: str, state: CommitState, description: str) -> None:
         body = {"name": context, "state": "failed" if state == "failure" else state}
         try:

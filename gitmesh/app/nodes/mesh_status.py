@@ -27,7 +27,7 @@ from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.content import approved_record, approved_slice
-from gitmesh.deploy.remote_state import deployed_root, last_valid_head, newest_root
+from gitmesh.deploy.remote_state import Origin, deployed_root, last_valid_head, newest_root
 from gitmesh.deploy.run import merge_approves
 from gitmesh.deploy.secret_history import DeployHistory
 from gitmesh.repo.git.approved_commit import approved_commit
@@ -247,9 +247,7 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
         published.now,
         published.declarations(),
     )
-    names = sorted({*mesh.nodes, *published.nodes()})
-    nodes = [_node_status(name, mesh.nodes.get(name), declared.get(name), published) for name in names]
-    nodes = with_neighbour_reports(with_provider_reports(nodes), now)
+    nodes = _node_statuses(published, declared)
     revoked = [each.node for each in nodes if each.note == REVOKED]
     warnings, main_conditions, redundant = check_unpublished(
         published.checkout, credentials, head, tip=published.main, revoked=revoked, now=now
@@ -292,6 +290,37 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
         controller=published.record.holders.get("mesh-controller", ""),
         issued=head.deploy.issued,
     )
+
+
+def collect_node_statuses(origin: Origin) -> MeshStatus:
+    """Return only the nodes' part of the status, from the controller's locked cache instead of a clone."""
+    state, cache = origin.fetch_state(readers=False), origin.cache
+    mesh, head, record = state.mesh, state.head, state.record
+    if head is None:
+        raise RepoError("the mesh is not deployed yet")
+    mailbox = origin.url if mesh.mailbox == mesh.origin else mesh.mailbox
+    refs = fetch(cache, mailbox, ["refs/gitmesh/report/*"], access=origin.access)
+    mail = {name.removeprefix("refs/gitmesh/"): _read_mailbox_files(cache, at) for name, at in refs.items()}
+    checkout = Checkout(cache, state.tree.files, state.commit, mesh, state.refused, record, "")
+    published = PublishedMesh(checkout, state.seen.files, head, record, state.commit, mail, origin.now)
+    declared = published.declarations()
+    return MeshStatus(
+        mesh=mesh.name,
+        seq=head.deploy.seq,
+        commit=state.commit,
+        nodes=_node_statuses(published, declared),
+        now=origin.now,
+        uses=uses_of(declared.values(), record),
+        vault=record.holders.get("mesh-vault", ""),
+        controller=record.holders.get("mesh-controller", ""),
+    )
+
+
+def _node_statuses(published: PublishedMesh, declared: Mapping[str, Declaration]) -> Sequence[NodeStatus]:
+    known = published.checkout.mesh.nodes
+    names = sorted({*known, *published.nodes()})
+    nodes = [_node_status(name, known.get(name), declared.get(name), published) for name in names]
+    return with_neighbour_reports(with_provider_reports(nodes), published.now)
 
 
 def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str]:

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
 
+from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.controller import load_controller, run_deploy
+from gitmesh.app.log import warn
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.deploy.pending import expiry_warning
 from gitmesh.deploy.remote_state import describe_pending_root
-from gitmesh.deploy.run import DeployResult
+from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.trust.documents import node_ref
 
 
@@ -72,7 +75,7 @@ def deploy(
         controller = load_controller(
             root, origin=origin, key=key, cache=cache, credentials=credentials, restored=restored
         )
-        result = run_deploy(controller, 60 * (wait or 0))
+        result = _deploy(controller, 60 * (wait or 0))
     if form == "json":
         document = {
             "v": 1,
@@ -102,11 +105,25 @@ def deploy(
             )
         for node in result.absent:
             click.echo(f"  {node} has not enrolled: gitmesh enrol {node} --origin URL --root-sha256 HEX")
+    if wait and result.rollout is not None:
+        annotation = "::warning::" if "GITHUB_ACTIONS" in os.environ else "warning: "
+        warn(
+            f"{annotation}the rollout is unfinished, so the other nodes wait for the next deploy\n"
+            "  deploy again later, or set --wait (GITMESH_WAIT in CI) above `rollout.healthy`"
+        )
     if result.refusals or (result.held is not None and result.held.refused):
         sys.exit(3)
     if result.unheard is not None:
         message = f"the next step needs the node reports, which cannot be read: {result.unheard.message}"
         raise CommandError(message, result.unheard.command)
+
+
+def _deploy(controller: Controller, wait_seconds: float) -> DeployResult:
+    if STATUS_TOKEN_VARIABLE not in os.environ:
+        return run_deploy(controller, wait_seconds)
+    from gitmesh.app.ci.feedback import deploy_with_feedback
+
+    return deploy_with_feedback(controller, wait_seconds)
 
 
 def _operator_notices(result: DeployResult, now: int) -> Iterator[str]:

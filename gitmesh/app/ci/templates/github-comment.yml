@@ -16,7 +16,8 @@ concurrency:
 jobs:
   comment:
     name: comment
-    if: github.event.workflow_run.event == 'pull_request'
+    # On GitHub Enterprise Server, the check cannot upload its output. Read its job summary there.
+    if: github.event.workflow_run.event == 'pull_request' && github.server_url == 'https://github.com'
     runs-on: ubuntu-latest
     timeout-minutes: 5
     permissions:
