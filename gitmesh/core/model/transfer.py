@@ -130,4 +130,4 @@ class TransferProgress(Struct, frozen=True, kw_only=True):
 def replaced_paths(location: str, transfer: str) -> tuple[str, str]:
     """Return where a transfer keeps a directory's previous content: beside it, or inside a mount point."""
     location = location.rstrip("/")
-    return f"{location}.replaced-{transfer}", f"{location}/.gitmesh-replaced-{transfer}"
+    return f"{location}.replaced-{transfer}", f"{location}/.gitmesh.replaced-{transfer}"
