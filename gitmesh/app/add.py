@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -19,6 +20,7 @@ from gitmesh.app.workspace.add_commit import AddCommit
 from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.pull_requests import Proposal, ensure_pull_request, propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
@@ -34,6 +36,7 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     wait_minutes: int
     vault_host: str | None
     read_password: bool
+    pull_request: bool = False
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -46,6 +49,7 @@ class AddResult(Struct, frozen=True, kw_only=True):
     user: str | None = None
     secret: str | None = None
     password: str | None = None
+    pull_request: Proposal | None = None
     notes: Sequence[str] = ()
     next: Sequence[str] = ()
 
@@ -74,16 +78,23 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     name = request.name
     own = AddCommit(request.folder, name)
     branch = own.branch()
-    if branch == "main" and own.fast_forward():
+    if branch == "main" and own.fast_forward(own.title()):
         listener.fast_forwarded()
     head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
-    if branch == "main" and not head.assignments_of(name) and own.is_proposed():
-        return _pull_request_result(own, None)
+    if branch == "main":
+        for node, proposed in own.proposed_branches().items():
+            is_requested = node == request.node or not (request.node or head.assignments_of(name))
+            if is_requested and f"{name}@{node}" not in head.mesh.assignments:
+                return _pull_request_result(
+                    own, node, ensure_pull_request(own.folder, proposed, own.title(node))
+                )
     addition = Addition(
         name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
     )
     node, after = addition.prepare(request.node)
     _commit(addition, after, own, node, listener)
+    if request.pull_request and own.unpushed():
+        return _pull_request_result(own, node, propose_commits(own, own.title(node)))
     added = _push(own, branch, node, listener) or _wait_until_running(request, after, node, listener)
     if added.secret is None:
         return added
@@ -112,7 +123,7 @@ def _commit(addition: Addition, after: Checkout, own: AddCommit, node: str, list
     write_changes(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
     if f"{own.module}@{node}" not in head.mesh.assignments:
         fsops.write(own.unshown_password_marker(node), b"", 0o644)
-    own.commit(node, paths)
+    own.commit(own.title(node), paths)
 
 
 def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddResult | None:
@@ -130,22 +141,22 @@ def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddR
         )
     if own.unpushed():
         if not own.push():
-            return _pull_request_result(own, id_)
+            return _pull_request_result(own, node, propose_commits(own, own.title(node)))
         listener.pushed(id_)
     return None
 
 
-def _pull_request_result(own: AddCommit, id_: str | None) -> AddResult:
-    """Return the result for a change that was pushed to a branch because main is protected."""
-    branch = own.side_branch
+def _pull_request_result(own: AddCommit, node: str, proposal: Proposal) -> AddResult:
+    switch = "" if own.branch() == "main" else "git switch main && "
     return AddResult(
         result="awaits-merge",
-        assignment=id_,
-        notes=[
-            f"main is protected, so the change was pushed to the branch {branch}\n"
-            "open a pull request for that branch"
+        assignment=f"{own.module}@{node}",
+        pull_request=proposal,
+        notes=[proposal.describe()],
+        next=[
+            f"{switch}gitmesh add {own.module} --node {node}  # once merged",
+            f"git push origin --delete {shlex.quote(proposal.branch)}  # to drop it",
         ],
-        next=[f"gitmesh add {own.module}  # once merged", f"git push origin --delete {branch}  # to drop it"],
     )
 
 

@@ -11,6 +11,7 @@ import click
 from gitmesh.app.keys.next_root import RootSigning
 from gitmesh.cli.options import Command, format_option, repo_option
 from gitmesh.cli.output.trust_root import print_root_change
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.trust.documents import Root
 
 _key_option = click.option(
@@ -24,8 +25,8 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmat
 
 
 def signing_options(command: Command) -> Command:
-    """Add --key, --yes, --repo and --format to a command."""
-    return _key_option(_yes_option(repo_option(format_option(command))))
+    """Add --key, --yes, --pr, --repo and --format to a command."""
+    return _key_option(_yes_option(pr_option(repo_option(format_option(command)))))
 
 
 def root_signing(keys: Sequence[Path], yes: bool, form: str) -> RootSigning:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from gitmesh.app.workspace.pull_requests import propose
 from gitmesh.forge.base import DeployKey, Forge
 from gitmesh.forge.client import ForgeError, ForgeProblem
 from gitmesh.forge.connect import detect_kind, open_forge
 from gitmesh.forge.settings import plan_access, plan_keys, plan_protection, plan_repositories
-from tests.forge.gitea_server import ADMIN, SETUP_SCOPES, GiteaServer, generate_key, running_gitea
+from tests.forge.actions_runner import ActionsRunner
+from tests.forge.gitea_server import ADMIN, SETUP_SCOPES, GiteaServer, generate_key, running_gitea, wait_for
 from tests.forge.plans import apply, changes
+from tests.world import git
 
 pytestmark = pytest.mark.real
 CHECK = "check / check (pull_request)"
@@ -96,3 +101,78 @@ def test_keys_are_reconciled_across_pages(gitea: GiteaServer, tmp_path: Path) ->
         "a": False,
         "gitmesh b": False,
     }
+
+
+WORKFLOW = """\
+name: check
+on: [pull_request]
+jobs:
+  check:
+    runs-on: ubuntu-latest
+    steps:
+      - run: test "${{ github.event.pull_request.title }}" = good
+"""
+
+
+def protected_clone(origin: Forge, folder: Path) -> Path:
+    """Push main and deploy from a new clone, and protect them."""
+    (folder / ".gitea/workflows").mkdir(parents=True)
+    (folder / ".gitea/workflows/check.yml").write_text(WORKFLOW)
+    (folder / "mesh.yaml").write_text(f"forge: {{kind: gitea, url: '{origin.url}'}}\n")
+    git(folder, "init", "-qb", "main")
+    git(folder, "add", ".")
+    git(folder, "commit", "-qm", "Create")
+    git(folder, "remote", "add", "origin", origin.url.replace("://", f"://{ADMIN}:{origin.token}@"))
+    git(folder, "push", "-q", "origin", "main", "main:deploy")
+    wait_for(lambda: not origin.read()["empty"])
+    apply(plan_protection(origin, CHECK, "deploy"))
+    return folder
+
+
+def test_only_the_controller_pushes_deploy_and_nobody_pushes_main(gitea: GiteaServer, tmp_path: Path) -> None:
+    origin, mailbox = create_repositories(gitea, "acme/pushes")
+    clone = protected_clone(origin, tmp_path / "clone")
+    node, controller, operator = (
+        generate_key(tmp_path / each) for each in ("node", "controller", "operator")
+    )
+    gitea.api("POST", "/user/keys", {"title": "laptop", "key": operator})
+    apply(plan_keys(origin, [DeployKey("node", node, False), DeployKey("controller", controller, True)]))
+    apply(plan_keys(mailbox, [DeployKey("node", node, True)]))
+    git(clone, "commit", "-qm", "Next", "--allow-empty")
+
+    def allows(key: str, forge: Forge, refspec: str, action: str = "push") -> bool:
+        env = {**os.environ, "GIT_SSH_COMMAND": gitea.ssh_command(tmp_path / key)}
+        command = ["git", action, forge.read()["ssh_url"], refspec]
+        return subprocess.run(command, cwd=clone, env=env, check=False).returncode == 0
+
+    assert allows("node", origin, "deploy", "fetch")
+    assert allows("node", mailbox, "HEAD:refs/gitmesh/report/athens")
+    assert not allows("node", origin, "HEAD:refs/gitmesh/whole")
+    for key in ("node", "operator", "controller"):
+        assert not allows(key, origin, "HEAD:main")
+        assert allows(key, origin, "HEAD:deploy") == (key == "controller")
+    assert allows("operator", origin, "HEAD:refs/gitmesh/approval")
+    assert not allows("controller", origin, "+HEAD^:deploy")
+    apply(plan_keys(origin, [], ["node"]))
+    assert not allows("node", origin, "deploy", "fetch")
+
+
+def test_only_a_passing_pull_request_merges(
+    gitea: GiteaServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    origin, _ = create_repositories(gitea, "acme/merges")
+    clone, runner = protected_clone(origin, tmp_path / "clone"), ActionsRunner(gitea, tmp_path)
+    monkeypatch.setenv("GITMESH_FORGE_TOKEN", origin.token)
+    for number, title in enumerate(("bad", "good"), 1):
+        (clone / title).touch()
+        assert propose(clone, title, [title]).url == f"{origin.url}/pulls/{number}"
+        assert runner.run_next().passed == (title == "good")
+    for force in (False, True):
+        with pytest.raises(ForgeError, match="status checks"):
+            gitea.merge(origin.full_name, 1, force=force)
+    commenter = open_forge("gitea", origin.url, gitea.create_token("write:issue", "read:user"))
+    for text in ("first", "second"):
+        commenter.upsert_comment(2, "<!-- plan -->", text)
+    assert [each["body"] for each in commenter.read("/issues/2/comments")] == ["<!-- plan -->\nsecond"]
+    gitea.merge(origin.full_name, 2)
+    assert [each.number for each in origin.pull_requests()] == [1]

@@ -7,6 +7,7 @@ import stat
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ from gitmesh.report.safe import safe
 Changes = Mapping[str, bytes | None]
 """The new content of each file by path. None removes the file."""
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
+_written_paths: ContextVar[set[str]] = ContextVar("written_paths")
 
 
 class MeshEdit(Struct, frozen=True):
@@ -170,6 +172,17 @@ def write_changes(checkout: Checkout, changes: Changes) -> None:
                 with suppress(OSError):  # report the first error
                     _write_or_remove(root, path, before.get(path))
             raise
+        _written_paths.get(set()).update(path for path in done if changes[path] != before.get(path))
+
+
+@contextmanager
+def recording_writes() -> Iterator[set[str]]:
+    """Yield a set that collects the paths that `write_changes` changes during the block."""
+    token = _written_paths.set(set())
+    try:
+        yield _written_paths.get()
+    finally:
+        _written_paths.reset(token)
 
 
 def _write_or_remove(root: RootDir, path: str, blob: bytes | None) -> None:

@@ -43,6 +43,7 @@ from gitmesh.report.safe import safe
 @click.option(
     "--no-password", is_flag=True, help="Do not print the initial password. Use this if the output is logged."
 )
+@click.option("--pr", is_flag=True, help="Open a pull request even if main is not protected.")
 @repo_option
 @format_option
 def add(
@@ -52,6 +53,7 @@ def add(
     wait: int,
     on: str | None,
     no_password: bool,
+    pr: bool,
     repo: Path | None,
     form: str,
     **options: tuple[str, ...],
@@ -68,7 +70,7 @@ def add(
     over SSH and printed once, also to pipes and in JSON.
 
     On main, the clone is fast-forwarded first, and unrelated unpushed commits stop the command. On another
-    branch, it commits and stops. If main is protected, it pushes the branch add-NAME and stops. It also stops
+    branch, it commits and stops. If main is protected, it opens a pull request and stops. It also stops
     if operators must approve. After the merge, the approval or Ctrl-C, run the same command to continue.
 
     Exits with 1 if the deployment fails or the wait times out.
@@ -82,6 +84,7 @@ def add(
             wait_minutes=wait,
             vault_host=on,
             read_password=not no_password,
+            pull_request=pr,
         )
         interactive = is_interactive() and form == "text"
         listener = _TerminalListener(yes=yes, interactive=interactive, err=form == "json")

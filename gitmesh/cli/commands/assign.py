@@ -14,6 +14,7 @@ from gitmesh.cli.options import format_option, reject_assignment_id, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh assign gitea athens --use smtp --set web.name=git.example.org")
@@ -32,6 +33,7 @@ from gitmesh.cli.output.prompts import is_interactive
     metavar="REQUIREMENT",
     help="Confirm that this requirement's data is in its new location. This option copies nothing.",
 )
+@pr_option
 @repo_option
 @format_option
 def assign(module: str, node: str, repo: Path | None, form: str, **options: tuple[str, ...]) -> None:

@@ -27,6 +27,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import exit_refused, refusals_text
 from gitmesh.cli.output.terminal import supports_colour
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
 from gitmesh.repo.yaml.document import locate
@@ -136,6 +137,7 @@ def _exemption_line(counted: Exemption, files: Mapping[str, bytes]) -> str:
 @click.argument("remote", metavar="REMOTE[@COMMIT]")
 @_yes_option
 @_form_option
+@pr_option
 @repo_option
 def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> None:
     """Copy a catalogue from another git repository.
@@ -156,6 +158,7 @@ def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> N
 @click.option("--pinned", is_flag=True, help="Restore the vendored files from the pinned commit.")
 @_yes_option
 @_form_option
+@pr_option
 @repo_option
 def update(
     name: str | None, commit: str | None, pinned: bool, yes: bool, form: str, repo: Path | None
@@ -175,6 +178,7 @@ def update(
 @catalogue.command(epilog="Example: gitmesh catalogue remove shop")
 @click.argument("name")
 @make_format_option("text", "json")
+@pr_option
 @repo_option
 def remove(name: str, form: str, repo: Path | None) -> None:
     """Remove a vendored catalogue and its pin.

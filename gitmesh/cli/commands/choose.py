@@ -12,11 +12,13 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh choose postgres-database postgres@sparta")
 @click.argument("contract", shell_complete=completers.contracts)
 @click.argument("provider", shell_complete=completers.contract_providers)
+@pr_option
 @repo_option
 @format_option
 def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:

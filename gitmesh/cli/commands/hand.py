@@ -12,6 +12,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 if TYPE_CHECKING:
     from gitmesh.trust.secret import Secret
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     help="Keep or remove a trailing newline. Default: ask in a terminal, otherwise keep it.",
 )
 @click.option("--new", is_flag=True, help="Supply a secret that nothing in the mesh requires yet.")
+@pr_option
 @repo_option
 @format_option
 def hand(

@@ -26,6 +26,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
+from gitmesh.cli.pr_option import pr_option, print_commit_hint
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, pin_image, update_image
@@ -44,6 +45,7 @@ def image() -> None:
 
 @image.command(epilog="Example: gitmesh image pin")
 @_modules
+@pr_option
 @repo_option
 @format_option
 def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
@@ -67,6 +69,7 @@ def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
 @image.command(epilog="Example: gitmesh image update postgres --major")
 @_modules
 @click.option("--major", is_flag=True, help="Also update to newer major versions.")
+@pr_option
 @repo_option
 @format_option
 def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) -> None:
@@ -99,7 +102,8 @@ def _run_lookups(
         for path in changes:
             click.echo(f"wrote {path}")
         if changes:
-            click.echo(f"\n{_render_outcome(before, after)}next: git diff, gitmesh check")
+            click.echo(f"\n{_render_outcome(before, after)}", nl=False)
+            print_commit_hint("next: git diff, gitmesh check")
         else:
             report_unreadable_files(after)
     if found.errors:

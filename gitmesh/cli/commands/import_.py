@@ -14,6 +14,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.import_result import print_failure, print_json, print_text
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.composefile.common.ledger import Disposition
 
 
@@ -31,6 +32,7 @@ def import_() -> None:
 )
 @click.option("--dry-run", is_flag=True, help="Show the module, and write nothing.")
 @click.option("--yes", is_flag=True, help="Apply changes in the Compose files to an existing module.")
+@pr_option
 @repo_option
 @format_option
 def compose(

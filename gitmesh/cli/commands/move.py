@@ -12,11 +12,13 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh move gitea@athens delphi")
 @click.argument("assignment", metavar="ASSIGNMENT|MODULE", shell_complete=completers.assignments_and_modules)
 @click.argument("to", metavar="NODE|NAME", shell_complete=completers.nodes)
+@pr_option
 @repo_option
 @format_option
 def move(assignment: str, to: str, repo: Path | None, form: str) -> None:

@@ -14,6 +14,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.report import json as as_json
 from gitmesh.report.adopt_result import adopt_lines
 
@@ -37,6 +38,7 @@ from gitmesh.report.adopt_result import adopt_lines
     metavar="CONTAINER=MODULE",
     help="Match a container to a module. If the module does not exist, a draft is generated.",
 )
+@pr_option
 @repo_option
 @format_option
 def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Path | None, form: str) -> None:

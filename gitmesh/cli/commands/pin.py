@@ -10,6 +10,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh pin gitea@athens database postgres@sparta")
@@ -23,6 +24,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
     metavar="ASSIGNMENT.REQUIREMENT",
     help="Pin another requirement to the same provider. Can be repeated.",
 )
+@pr_option
 @repo_option
 @format_option
 def pin(

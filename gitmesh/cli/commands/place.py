@@ -13,6 +13,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh place gitea@athens data /mnt/disk2/gitea")
@@ -20,6 +21,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 @click.argument("requirement", shell_complete=completers.placeable_requirements)
 @click.argument("where", metavar="PATH|NUMBER", required=False)
 @click.option("--unset", is_flag=True, help="Return to the default path or port.")
+@pr_option
 @repo_option
 @format_option
 def place(

@@ -16,6 +16,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 if TYPE_CHECKING:
     from gitmesh.trust.reveals import RevealedValue
@@ -64,6 +65,7 @@ if TYPE_CHECKING:
     "--mailbox", metavar="URL", help="With --open: the mailbox URL. Default: the mailbox in mesh.yaml."
 )
 @credentials_option
+@pr_option
 @repo_option
 @format_option
 def reveal(

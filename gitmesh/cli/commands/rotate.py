@@ -11,6 +11,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh rotate gitea@athens.database")
@@ -25,6 +26,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
     "--emergency", is_flag=True, help="Do not wait for nodes that are not reporting. They lose their login."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@pr_option
 @repo_option
 @format_option
 def rotate(

@@ -13,6 +13,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(
@@ -26,6 +27,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 @click.option("--unset", is_flag=True, help="Remove the value from the assignment, label or mesh.")
 @click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of MODULE.")
 @click.option("--label", metavar="LABEL", help="Set the value for MODULE on nodes with this label.")
+@pr_option
 @repo_option
 @format_option
 def set_value(

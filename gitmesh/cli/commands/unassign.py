@@ -13,12 +13,14 @@ from gitmesh.cli.options import format_option, reject_assignment_id, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh unassign gitea athens")
 @click.argument("module", callback=reject_assignment_id, shell_complete=completers.assigned_modules)
 @click.argument("node", shell_complete=completers.assigned_nodes)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@pr_option
 @repo_option
 @format_option
 def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) -> None:

@@ -8,6 +8,7 @@ import click
 
 from gitmesh.app.workspace.save_edits import MeshEdit, next_step, save_edit
 from gitmesh.cli.output.refusals import refusals_text
+from gitmesh.cli.pr_option import is_proposing, print_commit_hint
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json
@@ -32,11 +33,11 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
     if saved.refusals:
         click.echo("\nstill to fix:\n")
         click.echo(refusals_text(saved.refusals, saved.after.files))
-    click.echo(next_step(saved.after, saved.actions))
+    print_commit_hint(next_step(saved.after, saved.actions))
 
 
 def print_staged(form: str) -> None:
     """Report that `stage_with_rotations` staged the changed files."""
-    if form == "text":
+    if form == "text" and not is_proposing():
         click.echo("staged the changed files, which must be committed together: git diff --staged")
         click.echo("to undo all uncommitted changes: git stash")

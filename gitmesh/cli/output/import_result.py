@@ -9,6 +9,7 @@ import click
 from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
 from gitmesh.app.nodes.access import with_route
 from gitmesh.app.workspace.save_edits import file_actions, next_step
+from gitmesh.cli.pr_option import print_commit_hint
 from gitmesh.composefile.common.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
@@ -48,7 +49,7 @@ def print_text(result: ImportResult) -> None:
     elif not result.dry_run:
         for note in _plaintext_warnings(result, actions):
             click.echo(safe(note))
-        click.echo(next_step(checkout.with_files(changes), actions))
+        print_commit_hint(next_step(checkout.with_files(changes), actions))
         if result.is_new:
             click.echo(_adopt_hint(result))
 

@@ -19,6 +19,7 @@ from gitmesh.app.keys.next_root import (
     voided_signers,
 )
 from gitmesh.cli.output.edits import print_staged
+from gitmesh.cli.pr_option import print_commit_hint
 from gitmesh.report.wording import day_of
 from gitmesh.trust.document_bytes import payload_of
 from gitmesh.trust.documents import Root
@@ -100,7 +101,8 @@ def _print_written(update: RootWritten, unconfirmed: bool) -> None:
         print_missing_signatures(update.pending, update.chain.people)
         click.echo("next: commit the trust root, then have each signer run: gitmesh trust sign --key FILE")
     else:
-        click.echo("the trust root has enough signatures\nnext: commit and deploy it")
+        click.echo("the trust root has enough signatures")
+        print_commit_hint("next: commit and deploy it")
     _print_next_steps(update)
     if update.staged:
         print_staged("text")

@@ -239,12 +239,33 @@ def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: 
     write_script(hook, "echo not today; exit 1")
     assert "remote: not today" in add(mesh, *ADD_NOTES, code=1).stderr
     write_script(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
-    for _ in range(2):
-        assert add_json(mesh, "notes")["result"] == "awaits-merge"
-    assert last_pushed_commit(mesh, "add-notes")[:2] == ["Add", "notes@delphi"]
+    result = add_json(mesh, "notes")
+    assert result["result"] == "awaits-merge"
+    assert add_json(mesh, "notes") == result
+    branch = result["pull_request"]["branch"]
+    assert last_pushed_commit(mesh, branch)[:2] == ["Add", "notes@delphi"]
     assert git(mesh.mesh, "rev-parse", "HEAD") == git(mesh.bare, "rev-parse", "main")
-    git(mesh.bare, "update-ref", "refs/heads/main", "add-notes")
+    git(mesh.bare, "update-ref", "refs/heads/main", branch)
     assert add_json(mesh, "notes")["password"]
+
+
+def test_deleted_and_squashed_branches_do_not_block_later_pull_requests(mesh: World) -> None:
+    git(mesh.mesh, "add", "modules/notes")
+    git(mesh.mesh, "commit", "-qm", "Import")
+    git(mesh.mesh, "push", "-q", "origin", "main")
+    link = "https://git.example.org/acme/mesh/pulls/new/branch"
+    write_script(mesh.bare / "hooks/update", f"echo '  {link}'")
+    first = add_json(mesh, *ADD_NOTES, "--pr")["pull_request"]
+    assert first["url"] == link
+    git(mesh.bare, "branch", "-D", first["branch"])
+    branch = add_json(mesh, *ADD_NOTES, "--pr")["pull_request"]["branch"]
+    assert last_pushed_commit(mesh, branch)[:2] == ["Add", "notes@delphi"]
+    git(mesh.mesh, "merge", "--squash", f"origin/{branch}")
+    git(mesh.mesh, "commit", "-qm", "Squash")
+    git(mesh.mesh, "revert", "--no-edit", "HEAD")
+    git(mesh.mesh, "push", "-q", "origin", "main")
+    again = add_json(mesh, *ADD_NOTES, "--pr")["pull_request"]["branch"]
+    assert git(mesh.bare, "rev-parse", f"{again}^") == git(mesh.mesh, "rev-parse", "HEAD")
 
 
 def test_only_local_names_may_have_untrusted_certificates(

@@ -1,0 +1,103 @@
+"""A stand-in for act_runner that executes the `run` steps of a real Gitea's jobs on this machine.
+
+Actions, conditions and expressions other than context look-ups are not supported, and raise an error.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import re
+import subprocess
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from functools import reduce
+from pathlib import Path
+from tempfile import mkdtemp
+from typing import Any
+
+from ruamel.yaml import YAML
+
+from tests.forge.gitea_server import GiteaServer, wait_for
+
+
+@dataclass
+class JobRun:
+    name: str
+    event: str
+    passed: bool
+    log: str
+    secrets: Mapping[str, str]
+
+
+class ActionsRunner:
+    """Runs jobs below `folder` with the extra variables `env`, without the steps named in `skip`."""
+
+    def __init__(
+        self,
+        server: GiteaServer,
+        folder: Path,
+        env: Mapping[str, str] | None = None,
+        skip: Collection[str] = (),
+    ) -> None:
+        self._server, self._folder, self._env, self._skip = server, folder, env or {}, skip
+        folder.mkdir(parents=True, exist_ok=True)
+        self._headers: dict[str, str] = {}
+        token = server.api("POST", "/admin/actions/runners/registration-token")["token"]
+        runner = self._call("Register", name="test", token=token, labels=["ubuntu-latest", "docker"])[
+            "runner"
+        ]
+        self._headers = {"x-runner-uuid": runner["uuid"], "x-runner-token": runner["token"]}
+
+    def run_next(self, event: str | None = None) -> JobRun:
+        """Wait for a job, run it and report its result. If `event` is given, cancel other jobs."""
+        task = wait_for(lambda: self._call("FetchTask").get("task"))
+        if event not in (None, task["context"]["event_name"]):
+            self._finish(task, "RESULT_CANCELLED")
+            return self.run_next(event)
+        workflow = YAML(typ="safe").load(base64.b64decode(task["workflowPayload"]))
+        [(name, job)] = workflow["jobs"].items()
+        contexts = {"github": task["context"], "secrets": task.get("secrets", {})}
+        passed, log = self._run_steps(job["steps"], workflow.get("env", {}) | job.get("env", {}), contexts)
+        self._finish(task, "RESULT_SUCCESS" if passed else "RESULT_FAILURE")
+        return JobRun(name, task["context"]["event_name"], passed, log, contexts["secrets"])
+
+    def _run_steps(self, steps: list[Any], job_env: dict[str, str], contexts: Any) -> tuple[bool, str]:
+        workspace, temporary = (mkdtemp(dir=self._folder) for _ in range(2))
+        added_paths = Path(temporary, "path")
+        added_paths.touch()
+        names = ("sha", "ref", "base_ref", "event_name", "repository", "server_url")
+        base = {f"GITHUB_{name.upper()}": contexts["github"][name] for name in names}
+        base |= {"HOME": temporary, "RUNNER_TEMP": temporary, "GITHUB_PATH": str(added_paths)}
+        base |= {"CI": "true", "PATH": os.environ["PATH"], **self._env}
+        log = ""
+        for step in steps:
+            assert step.keys() <= {"name", "run", "env"}, f"unsupported step: {step}"
+            if step.get("name") in self._skip:
+                continue
+            env = base | {
+                key: _expand(str(each), contexts) for key, each in (job_env | step.get("env", {})).items()
+            }
+            env["PATH"] = ":".join((*added_paths.read_text().splitlines(), env["PATH"]))
+            command = ["bash", "-eo", "pipefail", "-c", _expand(step["run"], contexts)]
+            done = subprocess.run(
+                command, cwd=workspace, env=env, capture_output=True, text=True, check=False
+            )
+            log += done.stdout + done.stderr
+            if done.returncode:
+                return False, log
+        return True, log
+
+    def _finish(self, task: Any, result: str) -> None:
+        self._call("UpdateTask", state={"id": task["id"], "result": result})
+
+    def _call(self, method: str, **body: object) -> Any:
+        return self._server.post(f"/api/actions/runner.v1.RunnerService/{method}", body, self._headers)
+
+
+def _expand(text: str, contexts: Any) -> str:
+    def look_up(match: re.Match[str]) -> str:
+        assert re.fullmatch(r"[\w.]+", match[1]), f"unsupported expression: {match[0]}"
+        return str(reduce(lambda value, key: (value or {}).get(key), match[1].split("."), contexts) or "")
+
+    return re.sub(r"\$\{\{ *(.*?) *\}\}", look_up, text)
