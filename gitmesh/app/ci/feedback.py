@@ -69,7 +69,8 @@ def _warn_on_failure() -> Iterator[None]:
     except Exception as error:  # even a malformed response must not fail the deployment
         cause = safe(str(error).partition("\n")[0])
         warn(
-            f"warning: cannot post to the forge: {cause}\n  the next run retries; to replace the token: gitmesh forge token"
+            f"warning: cannot post to the forge: {cause}\n"
+            "  the next run retries; to replace the token: gitmesh forge token"
         )
 
 
