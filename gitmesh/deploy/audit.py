@@ -11,8 +11,8 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
@@ -225,7 +225,7 @@ def _input_record(
     record = full_record(unverified_record(before), approved, before)
     if same_content(approved, head.approval):
         return record, False  # a renewal, which was resolved when it was first published
-    return confirm_provider_moves(record, from_payload(Deploy, deploy.payload).confirmed or ()), False
+    return apply_confirmations(record, from_payload(Deploy, deploy.payload).confirmed or ()), False
 
 
 def _rebuild_files(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:

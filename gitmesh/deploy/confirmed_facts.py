@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
+from gitmesh.core.data.confirmations import not_started_fact, unconfirmed_moves
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.confirmations import local_moves, not_started_fact
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.record import Record
@@ -79,17 +79,6 @@ def _lacks_image(report: Report | None, head: Head, assignment: str) -> bool:
         return False
     reasons = {each.reason for each in report.conditions or () if each.subject == assignment}
     return bool(reasons & {Reason.IMAGE_UNAVAILABLE, Reason.AWAITS_IMAGE})
-
-
-def unconfirmed_moves(record: Record) -> list[str]:
-    """Return the requirements with an unconfirmed move, or none if the format has no confirmations."""
-    if not can_read(record.formats or FIRST_RELEASE, V0_2):
-        return []
-    return [
-        f"{id_}.{name}"
-        for id_, entry in record.assignments.items()
-        for name in (*entry.leaving, *local_moves(id_, entry), *entry.unconfirmed)
-    ]
 
 
 def _pending_purges(record: Record) -> dict[str, str]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
@@ -84,7 +84,7 @@ def approved_record(files: Mapping[str, bytes], head: Head) -> Record:
 
     Raises `VerificationError` if the record does not match the approval or has a newer format.
     """
-    return confirm_provider_moves(
+    return apply_confirmations(
         open_record(head.approval, files.get(RECORD_PATH)), head.deploy.confirmed or ()
     )
 

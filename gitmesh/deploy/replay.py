@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.confirmations import confirm_provider_moves
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model.frozen_text import FIRST_DEPLOYED, find_first_deployed
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
@@ -107,7 +107,7 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
             continue
         if record != EMPTY:  # only an empty record starts in the newest formats
             record = replace(record, next_orphan=max(record.next_orphan, first + RESTORE_GAP))
-        record = confirm_provider_moves(record, record.purging.keys() - set(mesh.purges))
+        record = apply_confirmations(record, record.purging.keys() - set(mesh.purges))
         if new := set(mesh.purges) - record.orphans.keys() - record.purging.keys() - unmatched:
             record, unmatched = _match_purged_orphans(
                 _confirm_all_moves(record), mesh, unmatched | new, first
@@ -139,7 +139,7 @@ def _candidate_records(record: Record, unmatched: Collection[str]) -> Iterator[R
         yield replace(confirmed, orphans=left)
     if upgrades := revertible_upgrades(record):
         # If this guess is wrong, the node refuses the revert.
-        yield confirm_provider_moves(record, upgrades)
+        yield apply_confirmations(record, upgrades)
 
 
 def _confirm_all_moves(record: Record) -> Record:
@@ -147,7 +147,7 @@ def _confirm_all_moves(record: Record) -> Record:
 
     Previous machines stay listed, because one may hold a key that the vault has lost (S49).
     """
-    return confirm_provider_moves(record, unconfirmed_moves(record))
+    return apply_confirmations(record, unconfirmed_moves(record))
 
 
 def _match_purged_orphans(

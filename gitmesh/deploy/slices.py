@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from gitmesh.core.data.orphans import moved_to
 from gitmesh.core.model.codec import VERSION
 from gitmesh.core.model.declaration import Declaration, SecretSpec
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh, Node
 from gitmesh.core.resolve.bindings import ResolvedSecret, generation_of
-from gitmesh.core.resolve.orphans import moved_to
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.trust import canonical
 from gitmesh.trust.documents import Slices, shard_of

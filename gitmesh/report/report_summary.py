@@ -6,12 +6,12 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from gitmesh.core.data.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.core.model.record import Record
-from gitmesh.core.resolve.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.report.causes import silent_nodes
 from gitmesh.report.from_format1 import (
     conditions_of,

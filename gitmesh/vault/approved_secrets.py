@@ -11,9 +11,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError, decode_document
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
@@ -89,7 +89,7 @@ def read_approved_secrets(
     own_slice = slices.get(head.trusted.root.roles.vault.node)
     if own_slice is None:
         return None
-    record = confirm_provider_moves(
+    record = apply_confirmations(
         open_record(head.approval, files.get("record.json")), head.deploy.confirmed or ()
     )
     return ApprovedSecrets(

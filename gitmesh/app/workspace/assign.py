@@ -31,14 +31,14 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.file_headings import add_assignment_headings
 from gitmesh.app.workspace.save_edits import MeshEdit, is_of_module
 from gitmesh.catalogue.image_facts import image_warnings
+from gitmesh.core.data.orphans import orphans_of, reclaim_settings
+from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.mesh import Json, Module
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.bindings import default_place
-from gitmesh.core.resolve.next_record import is_fixed_secret, with_content
-from gitmesh.core.resolve.orphans import orphans_of, reclaim_settings
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.report.terminal import render
@@ -232,7 +232,7 @@ def _reclaim_orphans(draft: AssignmentDraft, module: Module, node: str, uses: Co
 
 def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> None:
     """Raise UsageError unless `name` is a kind of requirement that stores data, such as a directory."""
-    eligible = with_content(module, draft.checkout.mesh.contracts)
+    eligible = stateful_requirements(module, draft.checkout.mesh.contracts)
     lookup_requirement(module, name)
     if name not in eligible:
         raise UsageError(

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from gitmesh.app.workspace.arguments import is_pinnable
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
-from gitmesh.core.resolve.next_record import with_content
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.edit import with_headings
 
@@ -21,7 +21,7 @@ def add_assignment_headings(draft: AssignmentDraft, module: Module) -> None:
     mesh, requires = draft.checkout.mesh, module.requires.values()
     placed = (each for each in requires if each.kind is ProviderKind.HOST and each.contract in PLACED)
     once = {"as": "identity to keep after a move"}
-    if with_content(module, mesh.contracts):
+    if stateful_requirements(module, mesh.contracts):
         once |= {"moved": "data that was copied to its new location", "fresh": "data that starts empty"}
     sections = {
         ("holds",): dict.fromkeys(module.seats, "seat"),

@@ -9,9 +9,9 @@ from gitmesh.app.workspace.arguments import check_node_exists, require_assignmen
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
+from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
-from gitmesh.core.resolve.next_record import is_fixed_secret, with_content
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 
@@ -156,7 +156,7 @@ def _move_notes(checkout: Checkout, after: Checkout, old: str, new: str) -> list
     recorded, now = checkout.record.of(old), after.mesh.assignments.get(new, assignment)
     unconfirmed = [
         name
-        for name in with_content(module, checkout.mesh.contracts)
+        for name in stateful_requirements(module, checkout.mesh.contracts)
         if assignment.has_moved(name)
         and not (recorded.has_moved(name) or now.has_moved(name) or is_fixed_secret(module.requires[name]))
     ]

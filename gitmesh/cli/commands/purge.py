@@ -13,10 +13,10 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.core.data.orphans import describe_orphan, purge_warning
+from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.record import Orphan, Record
-from gitmesh.core.resolve.orphans import describe_orphan, purge_warning
-from gitmesh.core.resolve.unassigned_data import is_latest
 
 
 @click.command(epilog="Example: gitmesh purge o3")

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.core.adopt.inspect_output import RunningContainer
+from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.model.database_images import (
     database_from_env,
@@ -26,7 +27,6 @@ from gitmesh.core.model.image_versions import (
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind, Upgrade
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.core.model.reference import Text
-from gitmesh.core.resolve.next_record import with_content
 from gitmesh.core.resolve.upgrades import REINDEX_NOTE
 
 _DOCS_PAGE = "docs/how-to/adopt-databases.md"
@@ -81,7 +81,7 @@ def first_start_warnings(
 ) -> Iterator[str]:
     """Yield warnings about irreversible changes at the first start and about data left behind."""
     lasting = {*database_requirements(mesh, module)}
-    for name in with_content(module, mesh.contracts):
+    for name in stateful_requirements(module, mesh.contracts):
         requirement = module.requires[name]
         is_provided = requirement.kind is ProviderKind.MODULE and requirement.contract != "secret"
         if is_provided and not requirement.optional and name not in lasting:

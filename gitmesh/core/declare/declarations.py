@@ -11,6 +11,8 @@ from collections.abc import Collection, Iterable, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.contract.values import narrow
+from gitmesh.core.data.orphans import moved_to
+from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.model.data_copy import COPIED, copy_commands, import_command, stamp_of
@@ -63,8 +65,6 @@ from gitmesh.core.resolve.bindings import (
     waits_on_provider,
 )
 from gitmesh.core.resolve.fields import FieldReader, as_text
-from gitmesh.core.resolve.next_record import has_arrived, has_moved_in, may_never_have_left
-from gitmesh.core.resolve.orphans import moved_to
 from gitmesh.core.resolve.registries import registries_of
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
@@ -177,7 +177,7 @@ def _build_copy_commands(
     assignment = resolution.mesh.assignments[id_]
     if not (entry.leaving or assignment.from_) or not can_read(resolution.formats, V0_2):
         return {}
-    arrived = (name for name in entry.leaving if has_arrived(entry, name))
+    arrived = (name for name in entry.leaving if read_resource(entry, name).is_claimed_copy)
     contracts = resolution.mesh.contracts
     sources = {
         name: entry.leaving[name]
@@ -204,7 +204,7 @@ def _build_copy_commands(
 def _last_data_providers(entry: AssignmentRecord) -> dict[str, str]:
     """Map moving requirements to their data's last provider: the current one if it may not have left."""
     return {
-        name: entry.providers[name] if may_never_have_left(entry, name) else at
+        name: entry.providers[name] if read_resource(entry, name).may_not_have_left else at
         for name, at in entry.data_at.items()
     }
 
@@ -345,7 +345,7 @@ def _build_directory_specs(
             was=each.requirement.was,
             begun=entry.begun.get(name, 0),
             lost=_last_source_node(entry, name) in revoked,
-            moved=has_moved_in(entry, name),
+            moved=read_directory(entry, name, node_of(id_)).must_exist,
             earlier=earlier.get(name),
             came=entry.came.get(name),
             unconfirmed=_earlier_origins(entry, name, revoked),
@@ -420,11 +420,13 @@ def _build_consumer_spec(resolution: Resolution, provision: Provision, client: B
         begun=entry.begun.get(requirement.name, 0),
         moved=client.contract.keeps_content
         and can_read(resolution.formats, V0_2)
-        and (has_arrived(entry, requirement.name) or consumer.was_copied(requirement.name)),
+        and (read_resource(entry, requirement.name).is_claimed_copy or consumer.was_copied(requirement.name)),
         awaits=requirement.name in (*entry.data_at, *consumer.awaited) and _adapter_name(provision) in COPIED,
         # Until the move is confirmed, the provider may never have had the data; `moved` already prevents an
         # empty start.
-        had=None if has_arrived(entry, requirement.name) else entry.had.get(requirement.name),
+        had=None
+        if read_resource(entry, requirement.name).is_claimed_copy
+        else entry.had.get(requirement.name),
     )
 
 

@@ -139,7 +139,7 @@ class Orphan(Struct, frozen=True):
 
     A `directory` is at the path `where` on `node`. A `resource` is named `as_` at the provider `where`.
     `assignment` and `requirement` are the last owner, and `versions` its data versions by container. `gone`
-    means that the node confirmed the deletion (`core.model.confirmations`); it is never stored.
+    means that the node confirmed the deletion (`core.data.confirmations`); it is never stored.
     """
 
     kind: str
@@ -170,7 +170,7 @@ class Record(Struct, frozen=True):
     - `dropped`: nodes whose `allow-drop` has been used (G3).
     - `gitmesh`, `formats`: the release that mesh.yaml named, and the release whose formats the deploy uses;
       None before 0.2.0 (`core.model.format_versions`).
-    - `unassigned`: by identity, the state needed to reassign a service (`core.resolve.unassigned_data`).
+    - `unassigned`: by identity, the state needed to reassign a service (`core.data.unassigned`).
     - `renamed`: the keys of renamed nodes (`core.resolve.node_renames`).
     - `purged`: recently purged resources by provider identity, oldest first.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).

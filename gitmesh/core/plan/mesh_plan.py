@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping, Set
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.data.orphans import describe_orphan, purge_warning
+from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import (
     AnswerHole,
@@ -33,9 +35,7 @@ from gitmesh.core.plan.node_plan import (
 from gitmesh.core.plan.review import ValueChange, changed_values, held_by_rollout
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
 from gitmesh.core.resolve.bindings import generation_of
-from gitmesh.core.resolve.orphans import describe_orphan, purge_warning
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.successors import apply_node_renames
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
 _EXISTING_DATA_NOTE = "any existing data there stays in use"

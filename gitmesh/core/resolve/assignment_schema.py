@@ -11,12 +11,12 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.contract.json_schema import closed_object
+from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
 from gitmesh.core.resolve.bindings import layered_value
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.choose import seat_of
 from gitmesh.core.resolve.grants import possible_grants
-from gitmesh.core.resolve.next_record import with_content
 
 _PLACEABLE = ("directory", "access", "device", "port")
 _SHARED_DEFINITIONS = ("assignmentId", "path", "portNumber")
@@ -100,7 +100,7 @@ def is_handed(requirement: Requirement) -> bool:
 def _section_schemas(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     requires = module.requires.values()
     optional = [each.name for each in requires if each.optional]
-    content = _with_previous_names(module, with_content(module, mesh.contracts))
+    content = _with_previous_names(module, stateful_requirements(module, mesh.contracts))
     place = closed_object(
         "Host paths and port numbers.", _place_schemas(requires), _required_places(requires)
     )

@@ -21,15 +21,14 @@ from gitmesh.core.resolve.field_checks import check_readable
 from gitmesh.core.resolve.fixed_secrets import check_fixed_secrets
 from gitmesh.core.resolve.grants import check_addresses, check_grants
 from gitmesh.core.resolve.mass_removal import check_drops
-from gitmesh.core.resolve.moves import check_moves, check_returns
+from gitmesh.core.resolve.move_checks import check_moves, check_returns
 from gitmesh.core.resolve.newer_keys import check_newer_keys
-from gitmesh.core.resolve.orphans import check_orphans
+from gitmesh.core.resolve.orphan_checks import check_older_copies, check_orphans
 from gitmesh.core.resolve.provider_changes import check_unassigned
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
-from gitmesh.core.resolve.unassigned_data import check_older
 from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
 
 
@@ -184,7 +183,7 @@ def check_data(draft: ResolutionDraft) -> Iterator[Refusal]:
     yield from check_moves(mesh, draft.demand.known, draft.entries, can_read(draft.formats, V0_2))
     yield from check_orphans(mesh, record, draft.next_record, draft.taken_up)
     yield from check_returns(mesh, draft.baseline, draft.next_record, draft.taken_up)
-    yield from check_older(mesh, record, draft.next_record, draft.taken_up)
+    yield from check_older_copies(mesh, record, draft.next_record, draft.taken_up)
 
 
 # All checks run on the same draft and cannot see each other's refusals, so dependent checks must be combined,

@@ -12,12 +12,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.requirements import is_fixed_secret
 from gitmesh.core.definition.unused import unused_requirements
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix, release_needed
+from gitmesh.core.model.ids import module_of, orphan_order
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
-from gitmesh.core.model.record import AssignmentRecord, Record
+from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Put, Refusal, RelatedPlace
-from gitmesh.core.resolve.next_record import is_fixed_secret
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -32,6 +33,27 @@ def apply_requirement_renames(mesh: Mesh, record: Record) -> Record:
             if names:
                 changed[id_] = rename_in_record(entry, names, original_names(module.requires, entry))
     return replace(record, assignments={**record.assignments, **changed}) if changed else record
+
+
+def rename_unassigned_requirements(mesh: Mesh, record: Record) -> Record:
+    """Return the record with unassigned applications' requirements renamed, as `was` may be dropped later."""
+    unassigned, names = dict(record.unassigned), dict[str, Mapping[str, str]]()
+    # The newest orphan names the module that the application had last.
+    by_age = sorted(record.orphans, key=orphan_order)
+    last = {record.orphans[id_].as_: record.orphans[id_].assignment for id_ in by_age}
+    for as_, entry in record.unassigned.items():
+        module = mesh.modules.get(module_of(last.get(as_, "")))
+        if module is not None and (new := new_names(module.requires, entry)):
+            names[last[as_]] = new
+            unassigned[as_] = rename_in_record(entry, new, original_names(module.requires, entry))
+    orphans = {
+        id_: _rename_orphan(each, names.get(each.assignment, {})) for id_, each in record.orphans.items()
+    }
+    return replace(record, unassigned=unassigned, orphans=orphans)
+
+
+def _rename_orphan(orphan: Orphan, names: Mapping[str, str]) -> Orphan:
+    return replace(orphan, requirement=names.get(orphan.requirement, orphan.requirement))
 
 
 def new_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:

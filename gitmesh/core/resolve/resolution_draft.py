@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from gitmesh.core.data.orphans import ReclaimedOrphan
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.resolve.bindings import Binding, ResolvedSecret
 from gitmesh.core.resolve.fields import FieldReader
-from gitmesh.core.resolve.orphans import ReclaimedOrphan
 
 
 class Demand(Struct, frozen=True):

@@ -11,6 +11,20 @@ from operator import itemgetter
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.data.commit_events import RecordUpdate, with_stamps
+from gitmesh.core.data.orphans import (
+    ReclaimedOrphan,
+    orphans_in_transit,
+    update_orphans,
+    with_purged,
+)
+from gitmesh.core.data.renames import apply_node_renames, follow_moves, successors
+from gitmesh.core.data.requirements import is_fixed_secret
+from gitmesh.core.data.unassigned import (
+    resume_entry,
+    with_returning,
+    with_unassigned,
+)
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, formats_of, release_to_record
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Requirement
@@ -40,29 +54,19 @@ from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.fixed_secrets import generation_settings
 from gitmesh.core.resolve.mass_removal import used_allowances
-from gitmesh.core.resolve.next_record import RecordUpdate, is_fixed_secret
 from gitmesh.core.resolve.node_renames import check_renamed_nodes, renamed_nodes
-from gitmesh.core.resolve.orphans import (
-    ReclaimedOrphan,
-    orphans_in_transit,
-    update_orphans,
-    with_purged,
-    with_returns,
-)
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports
 from gitmesh.core.resolve.provider_changes import provider_change_refusals, provider_was_unassigned
 from gitmesh.core.resolve.registries import registry_credentials
-from gitmesh.core.resolve.requirement_renames import apply_requirement_renames, as_recorded, original_names
+from gitmesh.core.resolve.requirement_renames import (
+    apply_requirement_renames,
+    as_recorded,
+    original_names,
+    rename_unassigned_requirements,
+)
 from gitmesh.core.resolve.resolution_draft import Demand, ResolutionDraft
 from gitmesh.core.resolve.seats import assign_seats, recorded_holders
 from gitmesh.core.resolve.spread import merge_spread_refusals
-from gitmesh.core.resolve.successors import apply_node_renames, follow_moves, successors
-from gitmesh.core.resolve.unassigned_data import (
-    follow_renames,
-    resumed_record,
-    with_returning,
-    with_unassigned,
-)
 from gitmesh.core.resolve.undeclared_moves import (
     assume_moves,
     suspected_moves,
@@ -188,7 +192,9 @@ def _apply_renames(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
     """Return the record under current names, and the new IDs of moved assignments by old ID."""
     record = apply_node_renames(mesh, record)
     names = successors(mesh, record)
-    return follow_renames(mesh, apply_requirement_renames(mesh, follow_moves(record, names))), names
+    return rename_unassigned_requirements(
+        mesh, apply_requirement_renames(mesh, follow_moves(record, names))
+    ), names
 
 
 def _collect_demand(mesh: Mesh, record: Record) -> Demand:
@@ -368,7 +374,7 @@ def _build_record_entries(
 def _baseline_record(mesh: Mesh, before: Record, entries: Mapping[str, AssignmentRecord]) -> Record:
     """Return the record with each current assignment's last state, even if it was unassigned since."""
     last = {
-        id_: before.assignments.get(id_) or resumed_record(mesh, before, mesh.assignments[id_], each)
+        id_: before.assignments.get(id_) or resume_entry(mesh, before, mesh.assignments[id_], each)
         for id_, each in entries.items()
     }
     return replace(before, assignments=last)
@@ -391,16 +397,16 @@ def _next_record(
     formats = formats_of(mesh.gitmesh, before)
     elsewhere = before.assignments.keys() - recorded.assignments.keys()
     update = RecordUpdate(mesh, can_read(formats, V0_2), frozenset(names.values()), elsewhere)
-    kept = {id_: update.settled(id_, baseline.assignments[id_], each) for id_, each in entries.items()}
+    kept = {id_: update.next_entry(id_, baseline.assignments[id_], each) for id_, each in entries.items()}
     current = Record(
         kept,
         holders=recorded_holders(before.holders, holders),
         dropped=used_allowances(mesh, before),
         gitmesh=release_to_record(mesh.gitmesh),
         formats=release_to_record(formats),
-        renamed=renamed_nodes(mesh) if update.counts else {},
+        renamed=renamed_nodes(mesh) if update.tracks_data else {},
     )
     record, taken = update_orphans(
         mesh, before, current, orphans_in_transit(apply_node_renames(mesh, recorded), names)
     )
-    return with_returns(mesh, baseline, with_purged(mesh, before, record), taken), taken
+    return with_stamps(mesh, baseline, with_purged(mesh, before, record), taken), taken

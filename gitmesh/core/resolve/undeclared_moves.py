@@ -12,13 +12,13 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.renames import apply_node_renames
+from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, RelatedPlace
-from gitmesh.core.resolve.next_record import with_content
-from gitmesh.core.resolve.successors import apply_node_renames
 
 
 class SuspectedMove(Struct, frozen=True):
@@ -181,7 +181,7 @@ def undeclared_move_refusals(
         new = " and ".join(one.id for one in each.like) + (" is new" if len(each.like) == 1 else " are new")
         also = f" along with the {' '.join(each.renamed)}" if each.renamed else ""
         fresh_flags = "".join(
-            f" --fresh {name}" for name in with_content(mesh.modules[first.module], mesh.contracts)
+            f" --fresh {name}" for name in stateful_requirements(mesh.modules[first.module], mesh.contracts)
         )
         same = tuple(
             Fix(

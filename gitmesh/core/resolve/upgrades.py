@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.orphans import ReclaimedOrphan
 from gitmesh.core.model.database_images import POSTGRESQL, database_from_image
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, can_read
 from gitmesh.core.model.ids import node_of, orphan_order
@@ -31,7 +32,6 @@ from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.bindings import default_place
-from gitmesh.core.resolve.orphans import ReclaimedOrphan
 from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
 
 _MAX_FIXES = 8

@@ -7,9 +7,9 @@ import re
 import shlex
 from pathlib import Path
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import EMPTY, Record, from_json
 from gitmesh.core.resolve.old_record import complete_record, supplement_paths
 from gitmesh.repo.git.run import SHA256_UNSUPPORTED, RepoError, query_git, raise_if_dubious_ownership
@@ -39,7 +39,7 @@ def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> 
             commit, blob = found
             record = _read_record(repo, shown, blob, mesh)
             record = complete_record(
-                confirm_provider_moves(record, _confirmed_moves(repo, ref)),
+                apply_confirmations(record, _confirmed_moves(repo, ref)),
                 _read_files(repo, ref, supplement_paths(record)),
             )
             return record, f"{shown} at {commit[:12]}, as last fetched"

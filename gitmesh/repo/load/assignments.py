@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.mesh import (
@@ -24,7 +25,6 @@ from gitmesh.core.model.mesh import (
 )
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.wording import closest_match
-from gitmesh.core.resolve.next_record import with_content
 
 PLACED = ("directory", "access", "device", "port")
 """The host contracts that an assignment may set under `place`."""
@@ -470,7 +470,7 @@ def _check_has_content(
         for each in module.requires.values()
     ):
         return
-    eligible = with_content(module, contracts)
+    eligible = stateful_requirements(module, contracts)
     provided = [name for name in eligible if module.requires[name].contract not in ("directory", "secret")]
     for name in assignment.from_:
         if name not in provided:

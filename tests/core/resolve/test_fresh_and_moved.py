@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.model.confirmations import confirm_provider_moves
+from gitmesh.core.data.confirmations import apply_confirmations
+from gitmesh.core.data.orphans import purge_warning
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.core.resolve.orphans import purge_warning
 from tests.core.commit_sequence import (
     AT_SPARTA,
     DROP,
@@ -45,7 +45,7 @@ def test_data_left_by_fresh_may_be_the_only_copy(name: str, file: str, text: str
     for word in ("fresh", "moved"):
         record = deploy_next(deploy_first(TWO_PROVIDERS, AT_SPARTA), with_confirmations(file, text, name))
         record = deploy_next(record, with_confirmations(file, text, name, word))
-        record = confirm_provider_moves(record, [f"app@{file.split('/')[1]}.{name}"])
+        record = apply_confirmations(record, [f"app@{file.split('/')[1]}.{name}"])
         later, _ = resolve_next(record, with_confirmations(file, text, name))
         ((id_, orphan),) = later.record.orphans.items()
         purged, _ = resolve_next(

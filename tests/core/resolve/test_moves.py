@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from tests.cases.test_cases import mesh_files
@@ -214,7 +214,7 @@ def test_moved_does_not_confirm_later_move_to_another_node() -> None:
 @pytest.mark.parametrize("works", [True, False])
 def test_moved_does_not_confirm_return_to_earlier_provider(works: bool) -> None:
     def confirmed(record: Record) -> Record:
-        return confirm_provider_moves(record, ["app@athens.database"]) if works else record
+        return apply_confirmations(record, ["app@athens.database"]) if works else record
 
     there, back = {APP: PINNED + "moved: [database]\n"}, {APP: AT_SPARTA[APP] + "moved: [database]\n"}
     at_delphi = confirmed(
@@ -281,15 +281,13 @@ def test_old_provider_is_kept_until_new_one_is_confirmed() -> None:
     gone: Changes = {"assignments/sparta/postgres.yaml": None, STORE: "holds: [mesh-store]\n", APP: PINNED}
     gone = {**MESH, **gone}
     assert Code.PROVIDER_IN_USE in resolve_next(record, gone)[1]
-    assert confirm_provider_moves(record, ["app@athens.database"]) == record, (
-        "its data has still to come along"
-    )
+    assert apply_confirmations(record, ["app@athens.database"]) == record, "its data has still to come along"
     there = {APP: PINNED + "moved: {data: true}\n"}
     record = deploy_next(record, both, there)
-    left = confirm_provider_moves(
+    left = apply_confirmations(
         record, ["app@athens.database", "app@athens.nothing", "nobody@athens.database"]
     )
-    assert confirm_provider_moves(left, ["app@athens.database"]) == left
+    assert apply_confirmations(left, ["app@athens.database"]) == left
     assert [(id_, each.where) for id_, each in left.orphans.items()] == [("o1", "postgres@sparta")]
     assert deploy_next(left, both, there) == left
     assert Code.PROVIDER_IN_USE not in resolve_next(left, gone, there)[1]

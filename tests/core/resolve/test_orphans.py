@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.data.confirmations import apply_confirmations
+from gitmesh.core.data.orphans import MAX_PURGED
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import Orphan, PurgedResource
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.resolve.orphans import REMEMBERED
 from tests.cases.test_cases import mesh_files
 from tests.core.commit_sequence import (
     APP_VALUES,
@@ -115,9 +115,9 @@ def test_recent_purges_are_recorded_until_name_is_reused() -> None:
     gone = {APP: None, "mesh.yaml": DROP + "gitmesh: '0.2.0'\n"}
     record = deploy_next(deploy_next(deploy_first(MESH), gone), {**gone, "purges.yaml": "[o2]\n"})
     assert not record.purged, "it is not gone yet"
-    older = tuple(PurgedResource("postgres-database", f"a{n}", "a@athens.db") for n in range(REMEMBERED))
+    older = tuple(PurgedResource("postgres-database", f"a{n}", "a@athens.db") for n in range(MAX_PURGED))
     record = replace(record, purged={"postgres_sparta": older, "nobodys": older})
-    record = deploy_next(confirm_provider_moves(record, ["o2"]), gone)
+    record = deploy_next(apply_confirmations(record, ["o2"]), gone)
     last = PurgedResource("postgres-database", "app_athens", "app@athens.database")
     assert record.purged == {"postgres_sparta": (*older[1:], last)}
     again = resolve_next(record, gone)[0]

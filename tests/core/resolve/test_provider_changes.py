@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.declaration import ProvisionSpec
 from gitmesh.core.model.record import EMPTY, Arrival, DataOrigin, Record
 from gitmesh.core.model.refusal import Code
@@ -95,7 +95,7 @@ def test_provider_declaration_marks_moved_consumers() -> None:
     assert provided.consumers[0].awaits, "none is made that could be taken for its data"
     there = resolve_next(before, TWO_PROVIDERS, {APP: PINNED + "moved: [database]\n"})[0]
     works = resolve_next(
-        confirm_provider_moves(there.record, ["app@athens.database"]), TWO_PROVIDERS, {APP: PINNED}
+        apply_confirmations(there.record, ["app@athens.database"]), TWO_PROVIDERS, {APP: PINNED}
     )[0]
     anew = resolve_next(there.record, TWO_PROVIDERS, {APP: PINNED + "fresh: [database]\n"})[0]
     assert [told(each) for each in (waits, there, works, anew)] == [False, True, False, False]
@@ -125,7 +125,7 @@ def test_copy_from_revoked_node_is_not_suggested() -> None:
 @pytest.mark.parametrize("confirmed", [True, False])
 def test_database_moved_back_is_not_offered_for_purge(confirmed: bool) -> None:
     def works(record: Record) -> Record:
-        return confirm_provider_moves(record, ["app@athens.database"]) if confirmed else record
+        return apply_confirmations(record, ["app@athens.database"]) if confirmed else record
 
     def orphaned(record: Record) -> set[str]:
         return {each.where for each in record.orphans.values()}
@@ -301,7 +301,7 @@ def test_copy_command_is_declared_until_move_is_verified() -> None:
     said = unverified_move()
     assert declared(said).assignments["app@athens"].bring.keys() == {"database"}
     works = resolve_next(
-        confirm_provider_moves(said.record, ["app@athens.database"]), TWO_PROVIDERS, {APP: PINNED}
+        apply_confirmations(said.record, ["app@athens.database"]), TWO_PROVIDERS, {APP: PINNED}
     )[0]
     assert not declared(works).assignments["app@athens"].bring
 
@@ -318,7 +318,7 @@ def test_reverted_unverified_move_assumes_no_copy() -> None:
         "app@athens"
     )
     assert not here.data_at and not here.had
-    worked = resolve_next(confirm_provider_moves(said, ["app@athens.database"]), TWO_PROVIDERS, AT_SPARTA)[0]
+    worked = resolve_next(apply_confirmations(said, ["app@athens.database"]), TWO_PROVIDERS, AT_SPARTA)[0]
     assert declared(worked).assignments["app@athens"].moving == {"database": "postgres@delphi"}
 
 
@@ -357,7 +357,7 @@ def test_third_provider_is_refused_during_unverified_move() -> None:
         assert "postgres@sparta" in refusal.message and "postgres@delphi" in refusal.message
         assert refusal.answers[0].command == f"gitmesh pin app@athens database postgres@{stay}"
         assert not deploy_next(record, three, {APP: third + "fresh: [database]\n"}).of("app@athens").data_at
-    worked = deploy_next(confirm_provider_moves(said, ["app@athens.database"]), three, {APP: third})
+    worked = deploy_next(apply_confirmations(said, ["app@athens.database"]), three, {APP: third})
     assert worked.of("app@athens").data_at == {"database": "postgres@delphi"}
 
 

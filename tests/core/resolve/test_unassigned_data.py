@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.core.model.confirmations import confirm_provider_moves
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -90,7 +90,7 @@ def test_partly_purged_app_still_expects_purged_data(name, heard):
     (id_,) = (id_ for id_, each in record.orphans.items() if each.requirement == name)
     base, _ = resolve_next(record, MESH, module(), AWAY, {"purges.yaml": f"[{id_}]\n"})
     if heard:
-        base, _ = resolve_next(confirm_provider_moves(base.record, [id_]), MESH, module(), AWAY)
+        base, _ = resolve_next(apply_confirmations(base.record, [id_]), MESH, module(), AWAY)
     back, codes = resolve_next(base.record, MESH, module())
     assert not codes and back.record.of("app@athens").had == {"data": 0, "database": 0}
     (waits,) = (each for each in plan_mesh(base, back).kept if "waits for a restore" in str(each.why))
@@ -101,4 +101,4 @@ def test_fully_purged_app_returns_as_new():
     record = deploy_history(module() | AWAY)
     ids = sorted(record.orphans)
     record = deploy_next(record, MESH, module(), AWAY, {"purges.yaml": f"[{', '.join(ids)}]\n"})
-    assert not deploy_next(confirm_provider_moves(record, ids), MESH, module()).of("app@athens").had
+    assert not deploy_next(apply_confirmations(record, ids), MESH, module()).of("app@athens").had

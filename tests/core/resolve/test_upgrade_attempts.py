@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.model.confirmations import confirm_provider_moves, not_started_fact
+from gitmesh.core.data.confirmations import apply_confirmations, not_started_fact
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import Record
@@ -20,7 +20,7 @@ MESH = {"mesh.yaml": commit_sequence.MESH["mesh.yaml"].replace("0.2.0", "0.3.0")
 
 
 def not_started(record: Record, assignment: str = "app@athens") -> Record:
-    return confirm_provider_moves(record, [not_started_fact(assignment)])
+    return apply_confirmations(record, [not_started_fact(assignment)])
 
 
 def history(versions: str) -> Record:

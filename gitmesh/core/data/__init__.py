@@ -1,0 +1,1 @@
+"""Datasets: their states, transitions and transfers."""

@@ -1,0 +1,65 @@
+"""Apply the facts that nodes have confirmed to the record (D5, D9, G8).
+
+| Fact | Meaning |
+|---|---|
+| `gitea@athens.database` | The service works with the requirement's new location. |
+| `gitea@athens` | The assignment has stopped on the node that it left. |
+| `gitea@athens:not-started` | The node lacks the image of the assignment's upgrade. |
+| `o3` | The orphan is deleted. |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from gitmesh.core.data.dataset import NodeConfirms, Purged
+from gitmesh.core.data.record_format import orphan_at, read_datasets, read_orphan, write_datasets
+from gitmesh.core.data.transitions import advance
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.record import Record
+
+
+def not_started_fact(assignment: str) -> str:
+    """Return the `confirmed` entry for an assignment whose node still lacks the image of its upgrade."""
+    return f"{assignment}:not-started"
+
+
+def unconfirmed_moves(record: Record) -> list[str]:
+    """Return the IDs of the requirements whose move a node can confirm. 0.1.0 has no confirmations."""
+    return [
+        f"{id_}.{name}"
+        for id_, entry in record.assignments.items()
+        if record.formats is not None and (entry.leaving or entry.moving or entry.unconfirmed)
+        for name, dataset in read_datasets(entry, node_of(id_)).items()
+        if dataset.former or dataset.is_local_move
+    ]
+
+
+def apply_confirmations(record: Record, facts: Collection[str]) -> Record:
+    """Return the record after `facts`. A resource that its consumer has left becomes an orphan."""
+    if not facts:
+        return record
+    assignments, purging = dict(record.assignments), dict(record.purging)
+    orphans, number = dict(record.orphans), record.next_orphan
+    for id_, entry in record.assignments.items():
+        if entry.ran_as:
+            assignments[id_] = replace(
+                entry, ran_as=tuple(each for each in entry.ran_as if each not in facts)
+            )
+        if entry.upgrades and not_started_fact(id_) in facts:
+            assignments[id_] = replace(assignments[id_], not_started=True)
+    for fact in sorted(facts):
+        id_, _, name = fact.partition(".")
+        if fact in purging:
+            state = advance(read_orphan(record, fact), NodeConfirms()).state
+            purging[fact] = replace(purging[fact], gone=state == Purged())
+        elif id_ in assignments and name in (datasets := read_datasets(assignments[id_], node_of(id_))):
+            entry, before = assignments[id_], datasets[name]
+            after = advance(before, NodeConfirms())
+            assignments[id_] = write_datasets(entry, {**datasets, name: after})
+            if name in entry.resources and before.former != after.former:
+                orphans[f"o{number}"] = orphan_at(id_, entry, name, before.former[0])
+                number += 1
+    return replace(record, assignments=assignments, orphans=orphans, purging=purging, next_orphan=number)
