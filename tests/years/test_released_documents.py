@@ -12,8 +12,11 @@ from base64 import b64decode
 from pathlib import Path, PurePath
 
 import pytest
+from msgspec.structs import replace
 
+from gitmesh.core.data.record_format import read_datasets, write_datasets
 from gitmesh.core.model import record
+from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.fsops import RootDir
 from gitmesh.host.node import state
@@ -113,7 +116,12 @@ def assert_round_trip(world, path, blob):
     elif name == "slice.json":
         again = unsigned_bytes(read_slice(blob))
     elif name == "record.json":
-        again = canonical.encode(record.to_json(record.from_json(value), value["mesh"]))
+        decoded = record.from_json(value)
+        entries = {
+            id_: write_datasets(entry, read_datasets(entry, node_of(id_)))
+            for id_, entry in decoded.assignments.items()
+        }
+        again = canonical.encode(record.to_json(replace(decoded, assignments=entries), value["mesh"]))
     elif name == store.STATE:
         again = canonical.encode(VaultState.from_json(value).to_json())
     else:

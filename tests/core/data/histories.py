@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Iterator
 from functools import cache
 from random import Random
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
@@ -131,22 +132,26 @@ def possible_facts(record: Record) -> list[str]:
     return sorted(facts) if record.formats else []
 
 
-def history(
-    seed: int, release: str, confirm: Callable[[Record, Collection[str]], Record], length: int = 25
-) -> Iterator[HistoryStep]:
+def history(seed: int, release: str, length: int = 25) -> Iterator[HistoryStep]:
     """Yield `length` resolved commits. A refused commit is yielded, but the history continues without it."""
     random, deployed = Random(seed), [Commit(release, major=16)]
     record = resolve(load_commit(deployed[0]), Record()).record
     for _ in range(length):
         if random.random() < 0.4:
-            record = confirm(record, [each for each in possible_facts(record) if random.random() < 0.8])
+            record = apply_confirmations(
+                record, [each for each in possible_facts(record) if random.random() < 0.8]
+            )
         commit = deployed[-1]
         if random.random() < 0.7:
             commit = replace(commit, fresh=False, moved=False, server_moved=False, purges=())
         for _ in range(random.choice([1, 1, 2])):
             action, commit = edit(random, commit, record)
         if random.random() < 0.15:
-            action, commit = "revert", random.choice(deployed[-3:-1] or deployed)
+            # A node rename cannot be reverted.
+            action, commit = (
+                "revert",
+                replace(random.choice(deployed[-3:-1] or deployed), athens=commit.athens),
+            )
         resolution = resolve(load_commit(commit), record)
         yield HistoryStep(action, commit, record, resolution)
         if not resolution.refusals:

@@ -1,0 +1,49 @@
+"""Invariants of the dataset state machine over generated histories."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.core.data.record_format import read_datasets, write_datasets
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.record import Record
+from gitmesh.core.resolve.resolver import resolve
+from tests.core.data.histories import history
+
+
+def copy_key(node: str, location: str) -> tuple[str, str]:
+    """Identify a copy regardless of node renames and provider moves."""
+    if "@" in location:
+        return "provider", location.partition("@")[0]
+    return node.replace("attica", "athens"), location.rstrip("/")
+
+
+def copies_in_use(record: Record) -> set[tuple[str, str]]:
+    return {
+        copy_key(at.node, at.location)
+        for id_, entry in record.assignments.items()
+        for name, dataset in read_datasets(entry, node_of(id_)).items()
+        for at in (dataset.at, dataset.source, *(dataset.former if name in entry.resources else ()))
+        if at
+    }
+
+
+def orphaned_copies(*groups) -> set[tuple[str, str]]:
+    return {copy_key(each.node, each.where) for orphans in groups for each in orphans.values()}
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("seed", range(8))
+def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) -> None:
+    for step in history(seed, release):
+        if step.resolution.refusals:
+            continue
+        before, after = step.before, step.resolution.record
+        used, orphaned = copies_in_use(after), orphaned_copies(after.orphans, after.purging)
+        assert copies_in_use(before) | orphaned_copies(before.orphans) <= used | orphaned
+        assert used.isdisjoint(orphaned)
+        assert after.purging.keys() <= {*before.orphans, *before.purging} & {*step.commit.purges}
+        for id_, entry in (*after.assignments.items(), *after.unassigned.items()):
+            assert write_datasets(entry, read_datasets(entry, node_of(id_))) == entry
+        if after.formats == after.gitmesh:
+            assert resolve(step.resolution.mesh, after).record == after
