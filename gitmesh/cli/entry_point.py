@@ -1,7 +1,7 @@
 """The entry point of the `gitmesh` executable.
 
 A node pulls every minute and usually finds nothing new. Detecting that is faster than importing Click, so a
-plain pull checks first, and the CLI is loaded only if there is work to do.
+plain pull checks first, and the CLI is loaded only if there is work to do. So does the controller's job.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import gc
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -23,13 +24,15 @@ def main() -> NoReturn:
     gc.disable()
     atexit.register(gc.freeze)
     pull = parse_plain_pull(sys.argv[1:])
-    if pull is not None:
-        try:
+    try:
+        if pull is not None:
             _exit_if_idle(*pull)
-        except KeyboardInterrupt:
-            exit_interrupted()
-        except BrokenPipeError:
-            exit_broken_pipe()
+        elif sys.argv[1:] == ["deploy", "--if-changed"]:
+            _exit_if_no_deploy_is_due(Path("/"))
+    except KeyboardInterrupt:
+        exit_interrupted()
+    except BrokenPipeError:
+        exit_broken_pipe()
     from gitmesh.cli.main import main as run
 
     run()
@@ -46,6 +49,17 @@ def parse_plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
     if 2 * len(options) != len(arguments) - 1 or options.keys() - {"--root", "--format"} or form not in FORMS:
         return None
     return Path(options.get("--root", "/")), form
+
+
+def _exit_if_no_deploy_is_due(root: Path) -> None:
+    from gitmesh.deploy.poll import poll_origin
+    from gitmesh.host.node.installation import CONTROLLER_CACHE, NotEnrolledError, read_installation
+    from gitmesh.repo.git.run import RepoError
+
+    with suppress(NotEnrolledError, RepoError, OSError):  # the command reports these
+        node = read_installation(root)
+        if not poll_origin(root / CONTROLLER_CACHE, node.origin, node.controller_access(), int(time.time())):
+            sys.exit(0)
 
 
 def _exit_if_idle(root: Path, form: str) -> None:

@@ -34,7 +34,7 @@ from gitmesh.repo.git.transport import (
     remote_refs,
     up_to_date_refs,
 )
-from gitmesh.trust.documents import FRESH_REF, WHOLE_REF, node_ref, shard_ref
+from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF, node_ref, shard_ref
 
 LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
 """Cache refs for the newest deploy and main seen locally, which a backup of origin would lack."""
@@ -78,7 +78,7 @@ def fetch_deploy_refs(
     cache: Path, origin: str, branch: Sequence[str], access: Access | None = None, *, readers: bool = True
 ) -> FetchedRefs:
     """Fetch origin's deploy refs into `cache`, including node and shard refs if `readers` is set."""
-    patterns = (*branch, FRESH_REF, *((shard_ref("*"), node_ref("*")) if readers else ()))
+    patterns = (*branch, FRESH_REF, MOVED_REF, *((shard_ref("*"), node_ref("*")) if readers else ()))
     listed = remote_refs(origin, patterns, access=access)
     # Fetch all refs or none, because a single connection gives a consistent snapshot.
     refs = (

@@ -41,11 +41,11 @@ from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_ro
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.deploy.rollout import plan_rollout, remaining_rollout
-from gitmesh.repo.git.transport import Access, PushRaceError, RepoError
+from gitmesh.repo.git.transport import Access, PushRaceError, RepoError, without_credentials
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import HighWaterMark
 from gitmesh.trust.document_bytes import payload_of, sign_document
-from gitmesh.trust.documents import Approval, Deploy, Rollout, Root
+from gitmesh.trust.documents import MOVED_REF, Approval, Deploy, Rollout, Root
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.people import People
 from gitmesh.trust.verify import Head
@@ -126,6 +126,8 @@ class Controller(Struct, frozen=True):
     def _deploy_once(self) -> DeployResult:
         """Fetch and resolve main, then publish or renew. The caller holds the lock and handles retries."""
         seen = self._remote.fetch_state()
+        if MOVED_REF in seen.seen.refs:
+            return _moved_result(seen)
         if self.restored and (brought := restore_deploy(self._remote, seen)):
             return self._deploy_again(brought)
         remote_state = with_reports(self._remote, seen)
@@ -475,6 +477,16 @@ def _expired_root_result(remote_state: RemoteState) -> DeployResult:
         absent=_unenrolled_nodes(remote_state.mesh),
         held=blocker,
     )
+
+
+def _moved_result(remote_state: RemoteState) -> DeployResult:
+    """Return the result of publishing nothing in a former origin, which would start a second history."""
+    origin = without_credentials(remote_state.mesh.origin)
+    blocker = Blocker(
+        f"the mesh has moved to {origin}, so this repository is read-only", "gitmesh forge setup URL"
+    )
+    seq = remote_state.last.deploy.seq
+    return DeployResult(remote_state.commit, seq, (), remote_state.tree.files, held=blocker)
 
 
 def merge_approves(root: Root, controller: str) -> bool:

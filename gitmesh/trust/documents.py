@@ -386,6 +386,14 @@ class AssignmentNote(Struct, frozen=True):
     why: str | None = None
 
 
+class ReportedRemotes(Struct, frozen=True):
+    """A node's public deploy `keys` by role, and the `problem` that keeps it from the declared `origin`."""
+
+    origin: str
+    keys: Mapping[Name, GitKey]
+    problem: str | None = None
+
+
 class Report(Struct, frozen=True):
     """A node's signed status: its latest deploy, services, waits, failures, drift and orphans.
 
@@ -419,6 +427,7 @@ class Report(Struct, frozen=True):
     stale: str | None = None
     conditions: tuple[Condition, ...] | None = None
     keys: Mapping[Identity, Time] | None = None
+    remotes: ReportedRemotes | None = None
     transfers: Mapping[str, TransferProgress] | None = None
     backups: BackupReport | None = None
 
@@ -471,6 +480,7 @@ class Enrol(Struct, frozen=True):
     seal: SealKey
     git: GitKey | None = None
     wireguard: WireGuardKey | None = None
+    forge: Mapping[Name, GitKey] | None = None
 
 
 # --- refs and paths ------------------------------------------------------------------------------------
@@ -485,6 +495,8 @@ FRESH_REF = "refs/gitmesh/fresh"
 """The ref that every node reads: the roots, the approval and the deploy."""
 WHOLE_REF = "refs/gitmesh/whole"
 """The deploy branch's commit, under a name that does not depend on mesh.yaml."""
+MOVED_REF = "refs/gitmesh/moved"
+"""Marks a repository that the mesh has left. Its commit message is the new origin."""
 
 
 def node_ref(node: str) -> str:

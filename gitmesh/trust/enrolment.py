@@ -85,6 +85,7 @@ def make_enrolment(
         seal=keys.seal,
         git=keys.git,
         wireguard=keys.wireguard,
+        forge=keys.forge,
     )
     return sign_document(document, [sign, known])
 
@@ -108,7 +109,14 @@ def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) ->
         raise VerificationError(
             VerificationReason.EPOCH, f"enrol: expected epoch {epoch}, found {document.epoch}"
         )
-    return Keys(document.sign, document.seal, document.epoch, document.git, document.wireguard)
+    return Keys(
+        document.sign,
+        document.seal,
+        document.epoch,
+        git=document.git,
+        wireguard=document.wireguard,
+        forge=document.forge,
+    )
 
 
 def enrolment_to_line(blob: bytes) -> str:
@@ -133,6 +141,7 @@ def fingerprint(mesh: str, node: str, keys: Keys) -> str:
     fields = {"mesh": mesh, "node": node, "epoch": keys.epoch, "sign": keys.sign, "seal": keys.seal}
     fields |= {} if keys.git is None else {"git": keys.git}
     fields |= {} if keys.wireguard is None else {"wireguard": keys.wireguard}
+    fields |= {} if keys.forge is None else {"forge": dict(keys.forge)}
     digest = hashlib.sha256(canonical.encode(fields)).digest()
     numbers = (int.from_bytes(digest[2 * each : 2 * each + 2], "big") for each in range(_FINGERPRINT_WORDS))
     return "-".join(map(_proquint, numbers))

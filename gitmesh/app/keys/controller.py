@@ -9,12 +9,16 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.approvals import invalid_deploy_error
-from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.app.log import announce_lock_wait, warn
 from gitmesh.app.workspace.origin import operator_access
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
-from gitmesh.host.node.installation import NotEnrolledError, read_installation
+from gitmesh.host.node.installation import (
+    CONTROLLER_CACHE,
+    CONTROLLER_KEY,
+    NotEnrolledError,
+    read_installation,
+)
 from gitmesh.repo.git.transport import PushRaceError
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, read_key
@@ -35,7 +39,10 @@ def load_controller(
     """Return a controller. The origin, key and cache default to those of the node under `root`."""
     key = key or root / CONTROLLER_KEY
     try:
-        url = read_installation(root).origin if origin is None else origin
+        url, access = origin, operator_access(Path(), credentials)
+        if url is None:
+            node = read_installation(root)
+            url, access = node.origin, replace(node.controller_access(), credentials=access.credentials)
         signing = read_key(key, SigningKey)
     except NotEnrolledError as error:
         raise CommandError(
@@ -51,11 +58,11 @@ def load_controller(
     if not url:
         raise UsageError("--origin is empty", "gitmesh deploy --origin URL")
     return Controller(
-        cache=cache or root / "var/lib/gitmesh/controller.git",
+        cache=cache or root / CONTROLLER_CACHE,
         origin=url,
         key=signing,
         now=int(time.time()),
-        access=operator_access(Path(), credentials),
+        access=access,
         restored=restored,
         on_wait=announce_lock_wait,
         unset=is_clock_sync_pending,

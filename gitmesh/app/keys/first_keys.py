@@ -17,6 +17,7 @@ from gitmesh.app.workspace.trust_roots import removed_roots
 from gitmesh.core.model.mesh import Keys, Mesh
 from gitmesh.core.resolve.seats import assign_seats
 from gitmesh.host.node.home import ETC, DamagedStateError
+from gitmesh.host.node.installation import CONTROLLER_KEY as CONTROLLER_KEY
 from gitmesh.host.node.installation import NODE_FILE, NotEnrolledError, read_installation
 from gitmesh.host.node.state import StateStore
 from gitmesh.repo.git.transport import without_credentials
@@ -48,7 +49,6 @@ from gitmesh.vault.run import KEYS
 from gitmesh.vault.store import STATE
 
 ROOT_FILE = "trust/1.root.json"
-CONTROLLER_KEY = f"{ETC}/controller/deploy.key"
 RECOVERY_KEY = f"{ETC}/recovery.age"
 ROOT_KEY = f"{ETC}/root.key"
 TOKEN_FILE = f"{ETC}/enrol.token"

@@ -14,6 +14,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import edit_errors, write_changes
+from gitmesh.core.declare.declarations import build_remotes_spec
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json, Keys, Node
 from gitmesh.repo.yaml.edit import drop, put
@@ -49,7 +50,7 @@ class NodeFile(Struct, frozen=True):
     def with_keys(self, keys: Keys, node: Node) -> NodeFile:
         """Return a copy with new public `keys`, and with no token or revocation. Raises CommandError."""
         entries: dict[str, Json] = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
-        more = {"git": keys.git, "wireguard": keys.wireguard}
+        more = {"git": keys.git, "wireguard": keys.wireguard, "forge": keys.forge}
         entries |= {name: key for name, key in more.items() if key is not None}
         return self.put({"keys": entries}).drop("enrol", *(["state"] if node.state == "revoked" else []))
 
@@ -131,4 +132,6 @@ def enrol_command(
     words += ["--root-sha256", sha256, "--mesh", mesh.id]
     words += [] if epoch == 1 else ["--epoch", str(epoch)]
     words += ["--wireguard"] if mesh.nodes[node].wireguard else []
+    if mesh.forge is not None:
+        words += [f"--deploy-key={role}" for role in build_remotes_spec(checkout.resolve()[0], node).keys]
     return shlex.join([*words, *token_args])

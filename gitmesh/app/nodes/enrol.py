@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,6 +25,7 @@ from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.core.model.mesh import Keys
+from gitmesh.core.model.remotes import KeyRole
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import (
     GIT_KEY,
@@ -34,7 +36,7 @@ from gitmesh.host.node.enrolment import (
     write_ssh_config,
 )
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
-from gitmesh.host.node.installation import Installation, NotEnrolledError, read_installation
+from gitmesh.host.node.installation import GIT_KEYS, Installation, NotEnrolledError, read_installation
 from gitmesh.host.node.outbox import send
 from gitmesh.host.node.own_keys import OwnKeyPairs, ensure_next_keys
 from gitmesh.host.node.programs import ContainerError, has_systemd
@@ -110,6 +112,7 @@ def enrol_with_token(
     account: bool,
     wireguard: bool,
     check_origin: bool,
+    deploy_keys: Collection[KeyRole] = (),
 ) -> SignedEnrolment:
     """Generate any missing keys and return their enrolment in the mesh with ID `mesh`, signed with `token`.
 
@@ -121,7 +124,7 @@ def enrol_with_token(
         _check_origin_root(request)
     if wireguard:
         _check_wireguard(request.root)
-    keys = _make_keys(request, epoch, account)
+    keys = _make_keys(request, epoch, account, deploy_keys)
     if wireguard:
         keys = replace(keys, wireguard=_wireguard_key(request.root))
     sign = read_installation(request.root).sign()
@@ -155,16 +158,21 @@ def _require_same_root(request: Installation, first: str) -> None:
         )
 
 
-def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
+def _make_keys(request: Installation, epoch: int, account: bool, deploy_keys: Collection[KeyRole]) -> Keys:
     """Write the node's settings and missing keys, and return the public keys. `account` adds git's key."""
     keys = install_node_identity(
         request.node, request.root, request.origin, request.mailbox, request.root_sha256
     )
     keys = replace(keys, epoch=epoch)
-    if account and (is_ssh(request.origin) or is_ssh(request.mailbox)):
-        keys = replace(keys, git=ensure_git_key(request.root))
-        write_ssh_config(request.root)
+    if (account or deploy_keys) and (is_ssh(request.origin) or is_ssh(request.mailbox)):
+        keys = replace(keys, git=ensure_git_key(request.root), forge=_forge_keys(request.root, deploy_keys))
+        write_ssh_config(request.root, {KeyRole.NODE, *deploy_keys})
     return keys
+
+
+def _forge_keys(root: Path, roles: Collection[KeyRole]) -> dict[str, str] | None:
+    """Return the public deploy keys of `roles` other than the node's git key, generating missing keys."""
+    return {role.value: ensure_git_key(root, role) for role in roles if role is not KeyRole.NODE} or None
 
 
 def _check_wireguard(root: Path) -> None:
@@ -228,8 +236,14 @@ def renew_keys(root: Path, node: str | None) -> SignedEnrolment:
         next_keys = ensure_next_keys(root)
         git = ensure_git_key(root) if (root / GIT_KEY).exists() else None
         wireguard = _wireguard_key(root) if (root / KEY_FILE).exists() else None
+        forge = _forge_keys(root, [role for role, path in GIT_KEYS.items() if (root / path).exists()])
         keys = Keys(
-            next_keys.sign.public_text, next_keys.seal.public_text, approved.epoch + 1, git, wireguard
+            next_keys.sign.public_text,
+            next_keys.seal.public_text,
+            approved.epoch + 1,
+            git=git,
+            wireguard=wireguard,
+            forge=forge,
         )
     except NotEnrolledError as error:
         raise CommandError(str(error), "gitmesh node add NODE") from None

@@ -19,6 +19,7 @@ from gitmesh.cli.options import credentials_option, format_option, restored_opti
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.deploy.pending import expiry_warning
+from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.trust.documents import node_ref
@@ -49,6 +50,11 @@ from gitmesh.trust.documents import node_ref
     metavar="MINUTES",
     help="During a rollout, keep deploying for up to MINUTES, until the change is released to every node.",
 )
+@click.option(
+    "--if-changed",
+    is_flag=True,
+    help="For frequent timers: exit silently unless origin has changed or a periodic check is due.",
+)
 @format_option
 def deploy(
     root: Path,
@@ -58,6 +64,7 @@ def deploy(
     credentials: Path | None,
     restored: bool,
     wait: int | None,
+    if_changed: bool,
     form: str,
 ) -> None:
     """Validate main and publish each node's desired state.
@@ -75,6 +82,11 @@ def deploy(
         controller = load_controller(
             root, origin=origin, key=key, cache=cache, credentials=credentials, restored=restored
         )
+        poll = if_changed and poll_origin(
+            controller.cache, controller.origin, controller.access, controller.now
+        )
+        if poll is None:
+            return
         result = _deploy(controller, 60 * (wait or 0))
     if form == "json":
         document = {
@@ -116,6 +128,8 @@ def deploy(
     if result.unheard is not None:
         message = f"the next step needs the node reports, which cannot be read: {result.unheard.message}"
         raise CommandError(message, result.unheard.command)
+    if poll:  # only after a success, so that a failed job stays failed until its cause is fixed
+        poll.save(controller.cache)
 
 
 def _deploy(controller: Controller, wait_seconds: float) -> DeployResult:

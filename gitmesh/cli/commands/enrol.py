@@ -26,6 +26,7 @@ from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import remember_repo_context
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.core.model.mesh import Keys
+from gitmesh.core.model.remotes import KeyRole
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.home import ETC
 from gitmesh.repo.git.transport import RepoError
@@ -64,6 +65,13 @@ _MAX_TOKEN_BYTES = 4096
     is_flag=True,
     help="Also generate a WireGuard key. `gitmesh node add` prints this option if it is needed.",
 )
+@click.option(
+    "--deploy-key",
+    "deploy_keys",
+    type=click.Choice([each.value for each in KeyRole]),
+    multiple=True,
+    help="Also generate this SSH key for a forge. `gitmesh node add` prints this option if it is needed.",
+)
 @click.option("--renew", is_flag=True, help="Generate replacement keys for an enrolled node.")
 @click.option(
     "--renamed", is_flag=True, help="Switch this node to its new name NODE, after the rename is deployed."
@@ -100,6 +108,7 @@ def enrol(
     token_file: Path | None,
     epoch: int,
     wireguard: bool,
+    deploy_keys: tuple[str, ...],
     renew: bool,
     renamed: bool,
     timer: bool,
@@ -148,7 +157,14 @@ def enrol(
     given = _read_token(token, token_file)
     try:
         enrolment = enrol_with_token(
-            request, mesh, given, epoch=epoch, account=account, wireguard=wireguard, check_origin=not printed
+            request,
+            mesh,
+            given,
+            epoch=epoch,
+            account=account,
+            wireguard=wireguard,
+            check_origin=not printed,
+            deploy_keys=[KeyRole(each) for each in deploy_keys],
         )
         if printed:
             click.echo(enrolment_to_line(enrolment.document))

@@ -38,7 +38,7 @@ from gitmesh.core.model.declaration import (
     assignment_holes,
     holes,
 )
-from gitmesh.core.model.format_versions import V0_2, can_read
+from gitmesh.core.model.format_versions import V0_2, V0_3, can_read
 from gitmesh.core.model.guarded_command import guarded_by
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
@@ -54,6 +54,7 @@ from gitmesh.core.model.mesh import (
     RotationMode,
 )
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
+from gitmesh.core.model.remotes import RemotesSpec, key_roles
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.model.wireguard import PeerSpec, WireGuardSpec, port_of
 from gitmesh.core.resolve.bindings import (
@@ -114,10 +115,22 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             registries=registries_of(mesh, name, assignments),
             purging=_orphans_to_purge(resolution, name),
             gitmesh=mesh.gitmesh,
+            remotes=build_remotes_spec(resolution, name) if can_read(resolution.formats, V0_3) else None,
             backup=backups.get(name),
         )
         declarations[name] = _with_hole_specs(resolution, bare)
     return declarations
+
+
+def build_remotes_spec(resolution: Resolution, node: str) -> RemotesSpec:
+    """Return the remotes that `node` must use, and the deploy keys that it needs for them."""
+    mesh = resolution.mesh
+    spec = RemotesSpec(mesh.origin, mesh.mailbox or mesh.origin)
+    if mesh.forge is None or not mesh.forge.host_keys:
+        return spec
+    is_controller = node == node_of(resolution.holders.get("mesh-controller", ""))
+    keys = key_roles(mesh.forge.kind, controller=is_controller)
+    return replace(spec, keys=keys, host_keys=mesh.forge.host_keys)
 
 
 def _wireguard_peers(mesh: Mesh) -> dict[str, PeerSpec]:
@@ -552,7 +565,7 @@ def _build_git_accounts(
     """Return the node accounts that the provisioner must grant (C6); None unless it holds `mesh-git`.
 
     Every node enrolled over SSH has an account until it is revoked (G14). A mesh on a forge has no holder,
-    and its accounts are managed manually.
+    and uses deploy keys instead.
     """
     if provisioner.keys is None or resolution.holders.get("mesh-git") != assignment.id:
         return None

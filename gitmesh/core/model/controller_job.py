@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-_PATHLESS_OPTIONS = re.compile(r"(?: --restored| --wait[ =]\d+| --format[ =]\w+)*")
+_PATHLESS_OPTIONS = re.compile(r"(?: --restored| --if-changed| --wait[ =]\d+| --format[ =]\w+)*")
 """The options of `gitmesh deploy` that take no path."""
 
 

@@ -16,6 +16,7 @@ from gitmesh.core.model.backup import BackupSpec
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
+from gitmesh.core.model.remotes import RemotesSpec
 from gitmesh.core.model.rotation import Slot
 from gitmesh.core.model.transfer import Transfer
 from gitmesh.core.model.wireguard import WireGuardSpec
@@ -417,6 +418,7 @@ class Declaration(Struct, frozen=True):
     backup: BackupSpec | None = None
     transfers: Mapping[str, Transfer] = field(default_factory=dict)
     """The unfinished data transfers in which this node takes part, by ID."""
+    remotes: RemotesSpec | None = None
 
     @property
     def addresses(self) -> Mapping[str, str]:

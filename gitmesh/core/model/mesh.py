@@ -361,6 +361,8 @@ class Keys(Struct, frozen=True):
     epoch: int
     git: str | None = None
     wireguard: str | None = None
+    forge: Mapping[str, str] | None = None
+    """Deploy keys other than `git`, by `KeyRole`."""
 
 
 class Pause(Struct, frozen=True):
@@ -496,10 +498,12 @@ class RolloutPolicy(Struct, frozen=True):
     healthy: str
 
 
-class ForgeLocation(Struct, frozen=True):
+class ForgeLocation(Struct, frozen=True, rename="kebab"):
     kind: Literal["github", "gitlab", "gitea", "forgejo"]
     url: str
     """The web URL of the mesh repository."""
+    host_keys: tuple[str, ...] = ()
+    """The known_hosts lines of the forge's SSH server."""
 
 
 class Mesh(Struct, frozen=True):

@@ -17,6 +17,7 @@ from gitmesh.core.model.declaration import (
     ProvisionSpec,
     assignment_holes,
 )
+from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.marker import marker_of
@@ -125,7 +126,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     served = {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
     return MeshPlan(
         nodes=nodes,
-        everywhere=host_changes(_hosts(before_all), _hosts(new_nodes)),
+        everywhere=(*host_changes(_hosts(before_all), _hosts(new_nodes)), *_remote_steps(old.mesh, new)),
         secrets=(
             *_plan_secrets(
                 old,
@@ -150,6 +151,24 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         held=held_by_rollout(old.mesh, new.mesh, changed),
         renamed=renamed,
     )
+
+
+def _remote_steps(old: Mesh, new: Resolution) -> Iterator[Step]:
+    """Yield steps for a changed origin, mailbox or forge host key."""
+    if not old.origin:
+        return
+    mesh = new.mesh
+    when = (
+        "once the node can reach it"
+        if can_read(new.formats, V0_3)
+        else f"NO node will follow: first deploy a commit that only sets `gitmesh: '{V0_3}'` in mesh.yaml"
+    )
+    for key, before, after in (("origin", old.origin, mesh.origin), ("mailbox", old.mailbox, mesh.mailbox)):
+        if before != after:
+            # A user name or password ends at the last `@`.
+            yield Step(Verb.CHANGE_NODE, key, (f"to {(after or mesh.origin).rpartition('@')[2]}", when))
+    if old.forge and mesh.forge and old.forge.host_keys != mesh.forge.host_keys:
+        yield Step(Verb.CHANGE_NODE, "forge host keys")
 
 
 def _plans_for_removed_node(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[AssignmentPlan]:

@@ -5,17 +5,18 @@ from __future__ import annotations
 import shlex
 import subprocess
 import sys
+from collections.abc import Collection
 from pathlib import Path
 
 from gitmesh import fsops
+from gitmesh.core.model.remotes import KeyRole
 from gitmesh.host.node.home import ETC
-from gitmesh.host.node.installation import SSH_FILE
+from gitmesh.host.node.installation import GIT_KEYS, SSH_FILES
 from gitmesh.host.node.man_page import install_manual
 from gitmesh.host.node.programs import has_systemd
 from gitmesh.trust.keys import InvalidKeyError
 
-GIT_KEY = f"{ETC}/keys/git"
-"""The private key of the node's git account, in OpenSSH format because only ssh reads it."""
+GIT_KEY = GIT_KEYS[KeyRole.NODE]
 UNITS = "etc/systemd/system"
 SERVICE, TIMER = "gitmesh.service", "gitmesh.timer"
 
@@ -76,13 +77,14 @@ def is_ssh(url: str) -> bool:
     return ":" in url.partition("/")[0]
 
 
-def ensure_git_key(root: Path) -> str:
-    """Return the node's public git key, generating the key pair if it is missing.
+def ensure_git_key(root: Path, role: KeyRole = KeyRole.NODE) -> str:
+    """Return the public git key for `role`, generating the key pair if it is missing.
 
     Raises OSError, and `InvalidKeyError` if ssh-keygen fails.
     """
-    path = root / GIT_KEY
+    path = root / GIT_KEYS[role]
     if not path.exists():
+        fsops.make_directory(path.parent, 0o700)
         # ssh-keygen does not write atomically, so use a temporary name and clear a killed run's files.
         new_key = path.with_name("git.new")
         for each in (new_key, new_key.with_name("git.new.pub")):
@@ -107,22 +109,21 @@ def _run_ssh_keygen(*arguments: str) -> str:
     return done.stdout
 
 
-def write_ssh_config(root: Path) -> None:
-    """Write an ssh configuration that uses only the node's git key, unless the file exists.
+def write_ssh_config(root: Path, roles: Collection[KeyRole], suffix: str = "") -> None:
+    """Write the missing ssh configurations of `roles`, each of which uses only that role's key.
 
-    The host key is trusted on first use. That is safe because fetched data is never trusted for its source.
+    A host key that mesh.yaml does not list is trusted on first use.
     """
-    path = root / SSH_FILE
-    if path.exists():
-        return
-    folder = (root / ETC).absolute()
-    text = (
-        f"IdentityFile {_quote_ssh_path(folder / 'keys/git')}\n"
-        "IdentitiesOnly yes\nBatchMode yes\nConnectTimeout 20\n"
-        f"UserKnownHostsFile {_quote_ssh_path(folder / 'known_hosts')}\nGlobalKnownHostsFile none\n"
-        "StrictHostKeyChecking accept-new\n"
-    )
-    fsops.write(path, text.encode(), 0o644)
+    root = root.absolute()
+    for role, name in SSH_FILES.items():
+        if role in roles and not (root / name).exists():
+            text = (
+                f"IdentityFile {_quote_ssh_path(root / GIT_KEYS[role])}\n"
+                "IdentitiesOnly yes\nBatchMode yes\nConnectTimeout 20\n"
+                f"UserKnownHostsFile {_quote_ssh_path(root / ETC / 'known_hosts')}\n"
+                "GlobalKnownHostsFile none\nStrictHostKeyChecking accept-new\n"
+            )
+            fsops.write(root / (name + suffix), text.encode(), 0o644)
 
 
 def _quote_ssh_path(path: Path) -> str:

@@ -5,17 +5,30 @@ from __future__ import annotations
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.host.node.home import ETC
+from gitmesh.core.model.remotes import KeyRole
+from gitmesh.host.node.home import ETC, HOME
 from gitmesh.host.node.runtime_table import RUNTIMES
 from gitmesh.repo.git.transport import Access
 from gitmesh.repo.yaml import document
 from gitmesh.trust.keys import InvalidKeyError, Key, SealingKey, SigningKey, read_key
 
 NODE_FILE = f"{ETC}/node.yaml"
-SSH_FILE = f"{ETC}/ssh_config"
-"""If present, the only ssh configuration that a pull uses. It names the git key and known hosts."""
+CONTROLLER_KEY = f"{ETC}/controller/deploy.key"
+CONTROLLER_CACHE = f"{HOME}/controller.git"
+GIT_KEYS = {
+    KeyRole.NODE: f"{ETC}/keys/git",
+    KeyRole.NODE_MAILBOX: f"{ETC}/keys/git-mailbox",
+    KeyRole.CONTROLLER: f"{ETC}/controller/git-origin",
+    KeyRole.CONTROLLER_MAILBOX: f"{ETC}/controller/git-mailbox",
+}
+"""The private keys for git, in OpenSSH format because only ssh reads them."""
+SSH_FILES = {KeyRole.NODE: f"{ETC}/ssh_config", KeyRole.CONTROLLER: f"{ETC}/controller/ssh_config"}
+"""If present, the only ssh configuration that a pull or a deploy uses. It names the key and known hosts."""
+TRIAL_SUFFIX = ".trial"
+"""Marks an ssh configuration that applies only to testing new remotes."""
 SOCKETS = "run/gitmesh/ssh"
 """The control sockets of persistent ssh connections (`host.pull.connection`)."""
 CREDENTIALS = f"{ETC}/credentials"
@@ -38,6 +51,8 @@ class Installation(Struct, frozen=True):
     root_sha256: str
     runtime: str | None = None
     """The runtime that an operator selected, or None to detect it."""
+    on_trial: bool = False
+    """Whether these remotes are being tested before the node switches to them."""
 
     def sign(self) -> SigningKey:
         """Read the node's signing key. Raises `InvalidKeyError` and OSError."""
@@ -53,17 +68,34 @@ class Installation(Struct, frozen=True):
         Without its own `ssh_config`, the node uses the user's. Raises `InvalidKeyError` if other users can
         read the credentials.
         """
-        ssh, https = (self.root.absolute() / each for each in (SSH_FILE, CREDENTIALS))
-        own: tuple[str, ...] = ("-F", str(ssh)) if ssh.exists() else ()
-        if self.root == Path("/"):
-            own += ("-o", "ControlMaster=no", "-o", f"ControlPath=/{SOCKETS}/%C")
+        own, https = self._ssh_access(KeyRole.NODE, KeyRole.NODE_MAILBOX), self.root.absolute() / CREDENTIALS
+        if self.root == Path("/") and not self.on_trial:
+            # A separate mailbox key cannot use the shared connection, which is logged in with origin's key.
+            own = replace(own, ssh=(*own.ssh, "-o", "ControlMaster=no", "-o", f"ControlPath=/{SOCKETS}/%C"))
         try:
             fsops.read_private(https)
         except FileNotFoundError:
-            return Access(own)
+            return own
         except fsops.ExposedFileError:
             raise InvalidKeyError(f"{https} is readable by other users", f"chmod 600 {https}") from None
-        return Access(own, https)
+        return replace(own, credentials=https)
+
+    def controller_access(self) -> Access:
+        """Return the controller's deploy keys if it has switched to them, or else the user's git access."""
+        return replace(self._ssh_access(KeyRole.CONTROLLER, KeyRole.CONTROLLER_MAILBOX), helpers=Path())
+
+    def _ssh_access(self, role: KeyRole, mailbox_role: KeyRole) -> Access:
+        root = self.root.absolute()
+        config, mailbox_key = root / SSH_FILES[role], root / GIT_KEYS[mailbox_role]
+        if self.on_trial and not config.exists():
+            config = config.with_suffix(TRIAL_SUFFIX)
+        if not config.exists():
+            return Access()
+        ssh = ("-F", str(config))
+        if self.mailbox == self.origin or not mailbox_key.exists():
+            return Access(ssh)
+        # ssh offers this key before the configured one, which a previous host may still expect.
+        return Access(ssh, ssh_by_url={self.mailbox: (*ssh, "-i", str(mailbox_key))})
 
 
 def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:

@@ -91,7 +91,9 @@ def fetch_documents(
 def _snapshot_remote(url: str, access: Access, requested: Iterable[str], refs: Mapping[str, str]) -> Remote:
     https = None if access.credentials is None else str(access.credentials)
     names = tuple(sorted(requested))
-    return Remote(url, access.ssh, https, names, {name: refs[name] for name in names if name in refs})
+    return Remote(
+        url, access.ssh_for(url), https, names, {name: refs[name] for name in names if name in refs}
+    )
 
 
 def _try_combined_fetch(

@@ -40,6 +40,7 @@ def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: W
     served, bundle = node.state.served(), node.state.accepted_name()
     return not (
         not result.settled
+        or (result.remotes is not None and result.remotes.problem is not None)
         or result.gitmesh not in (None, __version__)
         # A repaired drift is only reported for a while and needs no work.
         or any(each.way is not RunState.DRIFTED for each in result.stands)

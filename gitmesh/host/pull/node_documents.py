@@ -26,6 +26,7 @@ from gitmesh.trust.documents import (
     Confirm,
     Report,
     ReportedPause,
+    ReportedRemotes,
     ReportedWait,
 )
 from gitmesh.trust.keys import SigningKey, raw_sealing_key
@@ -151,6 +152,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
         "keys": result.keys,
+        **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
     }
 
 
@@ -216,6 +218,7 @@ def sign_outgoing(
             stale=content.get("stale") or None,
             conditions=_conditions_if_supported(content),
             keys=content.get("keys") or None,
+            remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
         )
         return {"report.json": sign_document(report, [sign])}
     to = ref.rpartition("/")[2]

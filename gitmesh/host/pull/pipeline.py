@@ -18,6 +18,7 @@ from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.connection import keep_connected
+from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import save_glance
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.next_glance import is_idle, next_glance, watched_files
@@ -82,7 +83,8 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
         applied = apply(node, admitted, clock)
         provided = provide(node, admitted.bundle, applied)
         work = StepResults(filled, admitted, applied, provided)
-    result, surroundings = report(node, verified, work)
+    node, switch = follow_remotes(node, verified)
+    result, surroundings = report(node, verified, work, switch)
 
     # The rest makes the next pull cheap.
     newest = verified.newest

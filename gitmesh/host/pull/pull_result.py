@@ -10,7 +10,13 @@ if TYPE_CHECKING:
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.dependencies import Dependency
     from gitmesh.host.apply.phases import ApplyResult
-    from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedPause, ReportedWait
+    from gitmesh.trust.documents import (
+        ApplyFailure,
+        AssignmentNote,
+        ReportedPause,
+        ReportedRemotes,
+        ReportedWait,
+    )
 
 
 class Notes(Struct):
@@ -49,6 +55,7 @@ class PullResult(Struct):
     """The generation time of each key that a service last used on this node, by identity."""
     new: list[str] = field(default_factory=list)
     """A message for each change that this pull made."""
+    remotes: ReportedRemotes | None = None
 
     def add(self, *notes: Notes) -> None:
         """Append the steps' changes and remarks. Failures are added with the conditions instead."""

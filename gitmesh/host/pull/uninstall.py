@@ -41,6 +41,7 @@ _RUN = "run/gitmesh"
 _NODE_FILES = (
     "keys",
     "ssh_config",
+    *(f"controller/{each}" for each in ("ssh_config", "git-origin", "git-mailbox")),
     "known_hosts",
     "credentials",
     "enrol.token",

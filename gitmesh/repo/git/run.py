@@ -139,6 +139,11 @@ class Access(Struct, frozen=True):
     helpers: Path | None = None
     plain_http: bool = False
     config: Path | None = None
+    ssh_by_url: Mapping[str, tuple[str, ...]] = {}
+    """Options that replace `ssh` for remotes that need another key."""
+
+    def ssh_for(self, url: str) -> tuple[str, ...]:
+        return self.ssh_by_url.get(url, self.ssh)
 
 
 def environment(config: str | None = os.devnull) -> dict[str, str]:
@@ -264,7 +269,7 @@ def _config_arguments(url: str, access: Access) -> list[str]:
         "http.followRedirects": "false",
         "pack.threads": "1",
         "credential.helper": "",
-        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh]),
+        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh_for(url)]),
     }
     arguments = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
     if access.credentials:

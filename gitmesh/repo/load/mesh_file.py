@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 
 import tzdata  # type: ignore[import-untyped]  # no stubs; only its path is used
-from msgspec import Struct
+from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from gitmesh.core.contract.string_formats import FORMATS
@@ -85,7 +85,7 @@ def rollout_of(settings: Mapping[str, Json]) -> RolloutPolicy | None:
 
 def forge_of(settings: Mapping[str, Json]) -> ForgeLocation | None:
     forge = settings.get("forge")
-    return None if forge is None else ForgeLocation(**forge)
+    return None if forge is None else convert(forge, ForgeLocation)
 
 
 def backup_of(settings: Mapping[str, Json]) -> BackupSettings | None:

@@ -33,7 +33,7 @@ from gitmesh.host.pull.steps.provide import ProvideResult
 from gitmesh.host.pull.steps.verify import VerifyResult, reopen
 from gitmesh.host.pull.surroundings import Surroundings, check_surroundings, disk_full
 from gitmesh.repo.git.transport import DiskFullError, RepoError
-from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait
+from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedRemotes, ReportedWait
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
@@ -47,10 +47,12 @@ class StepResults(Struct, frozen=True):
 
 
 def report(
-    node: LocalNode, verified: VerifyResult, work: StepResults | None
+    node: LocalNode, verified: VerifyResult, work: StepResults | None, remotes: ReportedRemotes | None
 ) -> tuple[PullResult, Surroundings]:
     """Publish the node's documents, and return the pull's result and its network and disk checks."""
-    result = PullResult(node.name, seq=verified.seq, stale=verified.stale, paused=verified.paused)
+    result = PullResult(
+        node.name, seq=verified.seq, stale=verified.stale, paused=verified.paused, remotes=remotes
+    )
     result.add(verified.notes)
     found, surroundings = conditions.node_findings(node.name, verified.notes.failed), Surroundings()
     if work is not None:

@@ -35,6 +35,7 @@ from gitmesh.trust.counters import Counters, follows_restore
 from gitmesh.trust.documents import ReportedPause
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
+from gitmesh.trust.root import TrustedRoot
 
 
 class VerifyResult(Struct, frozen=True, kw_only=True):
@@ -88,15 +89,21 @@ def _verify_and_decrypt(
     """Update the trust root, run the vault if it is on this node, then open the fetched bundle."""
     trusted = follow_roots(node.root, fetched.files, node.installed.root_sha256, notes)
     fetched = run_vault_if_held(node, fetched, trusted, notes)
-    counters = load_counters(node.root)
-    if remark := clock.clock_behind_message(node.now, counters.newest):
+    if remark := clock.clock_behind_message(node.now, load_counters(node.root).newest):
         notes.remarks.append(remark)
-    keys = node.keys.for_slice(fetched.files.get("slice.json"))
-    bundle = open_bundle(
-        fetched.files, trusted, counters, keys=keys.public, node=node.name, seal=keys.seal, now=node.now,
+    bundle = open_fetched(node, fetched.files, trusted, accepted)
+    return replace(bundle, refused=(*fetched.refused, *bundle.refused))
+
+
+def open_fetched(
+    node: LocalNode, files: Mapping[str, bytes], trusted: TrustedRoot, accepted: Mapping[str, bytes]
+) -> OpenedBundle:
+    """Verify and decrypt fetched documents without storing them. Raises `VerificationError`."""
+    counters, keys = load_counters(node.root), node.keys.for_slice(files.get("slice.json"))
+    return open_bundle(
+        files, trusted, counters, keys=keys.public, node=node.name, seal=keys.seal, now=node.now,
         kept=accepted, earlier=keys.earlier, known=node.state.keys(),
     )  # fmt: skip
-    return replace(bundle, refused=(*fetched.refused, *bundle.refused))
 
 
 def _guard_against_lost_state(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:

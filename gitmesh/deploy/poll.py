@@ -1,0 +1,48 @@
+"""Decide with one git connection whether `gitmesh deploy --if-changed` has work to do.
+
+Keep this module's imports light: a timer runs it twice a minute.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from gitmesh import fsops
+from gitmesh.repo.git.transport import Access, remote_refs
+
+_WATCHED = ("refs/heads/*", "refs/gitmesh/approval")
+_MAX_PAUSE_SECONDS = 300
+
+
+class Poll(msgspec.Struct, frozen=True):
+    """Origin's refs at the time `at`, and the time `since` which they are unchanged."""
+
+    refs: dict[str, str]
+    since: int
+    at: int
+
+    def save(self, cache: Path) -> None:
+        """Record that a deploy has handled these refs."""
+        fsops.write(_poll_path(cache), msgspec.json.encode(self), 0o600)
+
+
+def poll_origin(cache: Path, origin: str, access: Access | None, now: int) -> Poll | None:
+    """Return the poll to save after deploying, or None if no deploy is due. Raises `RepoError`.
+
+    Renewals and node reports need deploys too. Most reports follow a change, so the pause between deploys
+    grows with the time since the last change.
+    """
+    refs = remote_refs(origin, _WATCHED, access=access)
+    with suppress(OSError, msgspec.DecodeError):
+        last = msgspec.json.decode(_poll_path(cache).read_bytes(), type=Poll)
+        if last.refs == refs:
+            pause = min((last.at - last.since) // 4, _MAX_PAUSE_SECONDS)
+            return None if last.at <= now < last.at + pause else Poll(refs, min(last.since, now), now)
+    return Poll(refs, now, now)
+
+
+def _poll_path(cache: Path) -> Path:
+    return cache.with_suffix(".poll.json")
