@@ -26,6 +26,7 @@ COMMANDS = {
         "add": "gitmesh.cli.commands.add:add",
         "import": "gitmesh.cli.commands.import_:import_",
         "init": "gitmesh.cli.commands.init:init",
+        "forge": "gitmesh.cli.commands.forge:forge",
         "demo": "gitmesh.cli.commands.demo:demo",
     },
     "Inspect and troubleshoot": {
@@ -87,6 +88,7 @@ COMMANDS = {
 
 KEEP_PRIVATE = frozenset(
     (
+        "forge",
         "genesis",
         "init",
         "enrol",

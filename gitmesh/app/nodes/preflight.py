@@ -187,6 +187,8 @@ def _local_state_conflicts(first: FirstMachine) -> Iterator[Obstacle]:
                 f"pass that mesh's --folder, or for a new mesh run: {_move_aside_command(str(first.keys))}",
             )
     elif mesh.origin != first.origin:
+        if mesh.forge:
+            other += f", or to upgrade this node, run: gitmesh node add {first.node} --on {first.host}"
         yield Obstacle(f"{first.folder} already contains the mesh for {mesh.domain} at {mesh.origin}", other)
     elif first.node not in mesh.nodes:
         way = "pass this machine's current node name with --node"  # a backup may predate a rename

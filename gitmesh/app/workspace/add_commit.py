@@ -10,7 +10,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.core.model.frozen_text import ADD_COMMIT_PREFIX
 
-_PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
+PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 
 
@@ -40,7 +40,7 @@ class AddCommit(OperatorClone, frozen=True):
         done = self.run_git("push", "--quiet", "origin", "main")
         if done.returncode == 0:
             return True
-        if not _PROTECTED.search(done.stderr):
+        if not PROTECTED.search(done.stderr):
             raise CommandError(
                 "the push to origin failed:\n"
                 f"{format_git_output(done)}\n"

@@ -11,6 +11,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
 from gitmesh.app.keys.node_token import NodeFile, check_node_name, issue_token
 from gitmesh.app.nodes.access import Target
+from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.lifecycle import (
     REVOKE_COMMAND,
     draft_node_file,
@@ -32,6 +33,8 @@ from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import stage_with_rotations
+from gitmesh.app.workspace.mesh_forge import reviewed_forge
+from gitmesh.app.workspace.pull_requests import propose
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node
@@ -42,6 +45,8 @@ from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.pr_option import is_proposing, pr_option, print_commit_hint
+from gitmesh.report.safe import safe
 from gitmesh.trust.enrolment import LIMIT, enrolment_from_line
 from gitmesh.trust.enrolment import fingerprint as fingerprint_of
 
@@ -75,6 +80,7 @@ def node() -> None:
 @click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
 @_enrol_on_option
 @_token_file_option
+@pr_option
 @repo_option
 def add(
     name: str,
@@ -113,7 +119,14 @@ def add(
         _issue_and_print_token(checkout, file, token_file)
         return
     print_enrolment(enrol_on(checkout, file, host, print_step))
-    _offer_push(checkout.folder.resolve(), file)
+    _update_forge(checkout, name)
+    if not is_proposing():
+        _offer_push(checkout.folder.resolve(), file)
+
+
+def _update_forge(checkout: Checkout, name: str, *, revoke: bool = False) -> None:
+    for line in update_node_keys(checkout.folder, name, revoke=revoke):
+        click.echo(safe(line), err=True)  # standard output may have a token or JSON
 
 
 def _check_token_options(host: str | None, token_file: Path | None) -> None:
@@ -128,7 +141,7 @@ def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path 
     if token_file is None:
         click.echo(issued.token.text.text())
     to_stderr = token_file is None
-    click.echo(f"wrote {file.path}; the token becomes valid once this file is on main", err=to_stderr)
+    click.echo(f"wrote {file.path}; commit it after `gitmesh node accept`", err=to_stderr)
     click.echo(f"run as root on the machine that will be {file.name}, and enter the token:", err=to_stderr)
     click.echo(f"  {issued.command}", err=to_stderr)
     click.echo(
@@ -139,6 +152,9 @@ def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path 
 
 def _offer_push(folder: Path, file: NodeFile) -> None:
     """Offer to commit and push only the node's file. Otherwise, print the commands to do so."""
+    if reviewed_forge(folder):
+        _offer_pull_request(folder, file)
+        return
     lines = f"git add {file.path} && git commit -qm 'Add the node {file.name}' {file.path} && git push -q"
     if (
         is_interactive()
@@ -151,6 +167,18 @@ def _offer_push(folder: Path, file: NodeFile) -> None:
         click.echo(f"next: {lines}")
 
 
+def _offer_pull_request(folder: Path, file: NodeFile) -> None:
+    if (
+        is_interactive()
+        and is_in_sync_with_origin(folder)
+        and click.confirm("Open a pull request?", default=True)
+    ):
+        for line in propose(folder, f"Add the node {file.name}", [file.path]).describe().splitlines():
+            click.echo(safe(line))
+    else:
+        click.echo(f"next: commit {file.path} on a branch and open a pull request")
+
+
 @node.command(epilog="Example: gitmesh node accept athens")
 @click.argument("name", shell_complete=completers.nodes)
 @click.option("--fingerprint", help="The fingerprint printed on the node. Default: ask you to compare it.")
@@ -161,6 +189,7 @@ def _offer_push(folder: Path, file: NodeFile) -> None:
     "that the node printed.",
 )
 @credentials_option
+@pr_option
 @repo_option
 def accept(
     name: str, fingerprint: str | None, document: Path | None, credentials: Path | None, repo: Path | None
@@ -186,14 +215,16 @@ def accept(
     _confirm_fingerprint(name, shown, fingerprint, can_prompt=document != Path("-"))
     file = accept_keys(checkout, name, keys)
     click.echo(f"wrote {file.path}: node keys, epoch {keys.epoch}")
-    if keys.git is not None and "mesh-git" not in checkout.resolve()[0].holders:
-        # On a forge, no module manages git accounts, so an operator must grant access (C6).
+    if checkout.mesh.forge and checkout.mesh.forge.host_keys:
+        _update_forge(checkout, name)
+    elif keys.git is not None and "mesh-git" not in checkout.resolve()[0].holders:
+        # Nothing manages git accounts, so an operator must grant access (C6).
         click.echo(
             "no assignment holds mesh-git; on your git host, let this key read origin "
             "and write to the mailbox:"
         )
         click.echo(f"  {keys.git}")
-    click.echo("next: commit and deploy this change")
+    print_commit_hint("next: commit and deploy this change")
 
 
 def _read_enrolment_file(path: Path) -> bytes:
@@ -239,6 +270,7 @@ def _confirm_fingerprint(name: str, shown: str, given: str | None, can_prompt: b
 )
 @on_option
 @root_option
+@pr_option
 @repo_option
 @format_option
 def pause(
@@ -274,6 +306,7 @@ def pause(
 @click.argument("name", required=False, shell_complete=completers.nodes)
 @on_option
 @root_option
+@pr_option
 @repo_option
 @format_option
 def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form: str) -> None:
@@ -303,13 +336,14 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
 
 @node.command(epilog="Example: gitmesh node revoke athens")
 @click.argument("name", shell_complete=completers.nodes)
+@pr_option
 @repo_option
 @format_option
 def revoke(name: str, repo: Path | None, form: str) -> None:
     """Revoke a node's keys and rotate its secrets.
 
     Use this if the node NAME is stolen or compromised. Once the change is deployed, its keys are no longer
-    trusted and no secrets are sealed to them.
+    trusted and no secrets are sealed to them. On a forge, its deploy keys are removed immediately.
 
     Lists every secret that the node ever received, wherever it is used now. For the vault's node, that is
     every secret in the mesh. Requests new values in rotations.d/ for generated secrets; you must change the
@@ -323,16 +357,18 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
             click.echo(f"{name} had no secrets that the vault needs to rotate; nothing was written")
             for note in edit.notes:
                 click.echo(f"  {note}")
-            return
-        save_and_print(edit, form)
-        if stage_with_rotations(edit.checkout.folder, edit.changes):
-            print_staged(form)
+        else:
+            save_and_print(edit, form)
+            if stage_with_rotations(edit.checkout.folder, edit.changes):
+                print_staged(form)
+        _update_forge(edit.checkout, name, revoke=True)
 
 
 @node.command(epilog="Example: gitmesh node replace athens --token-file athens.token")
 @click.argument("name", shell_complete=completers.nodes)
 @_enrol_on_option
 @_token_file_option
+@pr_option
 @repo_option
 def replace(name: str, host: str | None, token_file: Path | None, repo: Path | None) -> None:
     """Replace a lost node with a new machine.
@@ -352,7 +388,8 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
         _issue_and_print_token(checkout, file, token_file)
     else:
         print_enrolment(enrol_on(checkout, file, host, print_step))
-        click.echo("next: commit and push this change")
+        print_commit_hint("next: commit and push this change")
+    _update_forge(checkout, name)
     to_stderr = host is None and token_file is None  # standard output has the token
     if checkout.mesh.nodes[name].state != "revoked":
         for note in withdraw_pending_vault(checkout, name):

@@ -1,0 +1,1 @@
+"""`gitmesh forge setup`: put a new or running mesh on a forge."""

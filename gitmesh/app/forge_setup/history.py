@@ -1,0 +1,93 @@
+"""Move a mesh's refs to new repositories, without overwriting anything or forking its deployments."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import RefusedError
+from gitmesh.app.workspace.local_git import committed_text, git_output
+from gitmesh.core.model import size_limits
+from gitmesh.repo.git.objects import parents_of, read_files, write_commit
+from gitmesh.repo.git.transport import Access, ResourceLimits, Update, fetch, push, remote_refs
+from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF
+
+MAIN = "refs/heads/main"
+_MAIL = tuple(
+    f"refs/gitmesh/{each}"
+    for each in ("answers", "backup", "confirms", "enrol", "report", "reveal", "sealed")
+)
+_LIMITS = ResourceLimits(seconds=1800)
+
+
+class History(Struct, frozen=True):
+    """Operations on remote refs, through the temporary repository `cache`. Methods raise `RepoError`."""
+
+    cache: Path
+    access: Access
+
+    def refs(self, url: str) -> dict[str, str]:
+        return remote_refs(url, access=self.access)
+
+    def moved_to(self, url: str) -> str | None:
+        """Return the origin that replaced the repository at `url`, or None."""
+        commit = self._fetch(url, MOVED_REF).get(MOVED_REF)
+        return commit and git_output(self.cache, "log", "-1", "--format=%s", commit)
+
+    def check_origin(self, url: str, mesh_id: str, *, may_exist: bool) -> bool:
+        """Return whether `url` already has this mesh. Raise `RefusedError` if it has anything else."""
+        if not self.refs(url):
+            return False
+        main = self._fetch(url, MAIN).get(MAIN)
+        if main is None or mesh_id not in committed_text(self.cache, main, "mesh.yaml"):
+            raise RefusedError(f"{url} is not empty and does not contain this mesh\nchoose a new repository")
+        if not may_exist:
+            raise RefusedError(
+                f"{url} already contains this mesh, but is not this clone's origin\n"
+                "if it is a copy, choose a new repository; if the nodes already use it, update this clone",
+                f"git remote set-url origin {url}",
+            )
+        return True
+
+    def check_mailbox(self, url: str) -> None:
+        """Raise `RefusedError` unless `url` is empty."""
+        if self.refs(url):
+            raise RefusedError(
+                f"{url} is not empty, so it cannot be the mailbox\nchoose another with --mailbox"
+            )
+
+    def freeze(self, url: str, new_origin: str, now: int) -> None:
+        """Mark the repository as moved, so that no controller publishes there again.
+
+        The marker also advances `WHOLE_REF`, so a deploy that is already running loses its race.
+        """
+        last = self._fetch(url, WHOLE_REF).get(WHOLE_REF)
+        files = read_files(self.cache, last, size_limits.RECORD) if last else {}
+        marker = write_commit(
+            self.cache, files, [last] if last else [], message=new_origin, when=now, author="forge-setup"
+        )
+        updates = [Update(MOVED_REF, marker, ""), *([Update(WHOLE_REF, marker, last)] if last else [])]
+        push(self.cache, url, updates, atomic=True, access=self.access)
+
+    def copy_origin(self, source: str, target: str) -> None:
+        """Copy the branches, tags and deployment of a frozen repository."""
+        refs = self._fetch(source, "refs/heads/*", "refs/tags/*", "refs/gitmesh/*")
+        marker = refs.pop(MOVED_REF)
+        if WHOLE_REF in refs:
+            (refs[WHOLE_REF],) = parents_of(self.cache, marker)
+        self._create(target, {MAIN: refs[MAIN]})  # the first branch becomes the default branch
+        self._create(target, {ref: at for ref, at in refs.items() if not ref.startswith((*_MAIL, FRESH_REF))})
+        if FRESH_REF in refs:  # last, because it marks the copy as complete
+            self._create(target, {FRESH_REF: refs[FRESH_REF]})
+
+    def copy_mailbox(self, source: str, target: str) -> None:
+        self._create(target, self._fetch(source, *(f"{each}*" for each in _MAIL)))
+
+    def _fetch(self, url: str, *refs: str) -> dict[str, str]:
+        return fetch(self.cache, url, refs, _LIMITS, self.access)
+
+    def _create(self, url: str, refs: Mapping[str, str]) -> None:
+        updates = [Update(ref, refs[ref], "") for ref in sorted(refs.keys() - self.refs(url).keys())]
+        push(self.cache, url, updates, limits=_LIMITS, access=self.access)

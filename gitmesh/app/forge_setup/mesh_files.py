@@ -1,0 +1,78 @@
+"""The changes to the mesh repository that put it on a forge."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from gitmesh.app.ci.files import CiFiles
+from gitmesh.app.errors import CommandError
+from gitmesh.app.forge_setup.ssh_access import find_host_keys
+from gitmesh.app.workspace.add_commit import PROTECTED
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.app.workspace.pull_requests import Proposal, propose_commits
+from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.forge.base import Forge
+from gitmesh.fsops import RootDir
+from gitmesh.repo.git.run import query_git
+from gitmesh.repo.yaml.edit import put
+
+COMMIT_TITLE = "Set up the forge"
+_CONTROLLER = "modules/gitmesh-controller/module.yaml"
+
+
+def setup_changes(
+    checkout: Checkout, forge: Forge, origin: str, mailbox: str, ci: CiFiles
+) -> dict[str, bytes | None]:
+    """Return the files that differ from what the forge needs. None deletes a file."""
+    files, folder = {**ci.files, **dict(_polling_controller(checkout))}, checkout.folder
+    mesh, blob = checkout.mesh, checkout.files["mesh.yaml"]
+    with edit_errors("mesh.yaml"):
+        if (mesh.origin, mesh.mailbox) != (origin, mailbox):
+            blob = put(put(blob, ["origin"], origin), ["mailbox"], mailbox)
+        # Host keys are never refreshed silently, because a changed key may be an attack.
+        if not (mesh.forge and mesh.forge.url == forge.url and mesh.forge.host_keys):
+            # A dry run cannot know the SSH host of a missing repository.
+            host_keys = [] if forge.awaits_creation else find_host_keys(origin)
+            for key, value in {"kind": forge.kind, "url": forge.url, "host-keys": host_keys}.items():
+                blob = put(blob, ["forge", key], value)
+    changes: dict[str, bytes | None] = dict.fromkeys(ci.replaced_wheels(folder))
+    for path, content in {**files, "mesh.yaml": blob}.items():
+        committed = query_git(folder, "cat-file", "blob", f"HEAD:{path}").stdout
+        if committed != content:
+            # An interrupted run may have written the file already.
+            if (folder / path).exists() and (folder / path).read_bytes() not in (committed, content):
+                raise CommandError(f"{path} has uncommitted changes\ncommit and push them, or stash them")
+            changes[path] = content
+    return changes
+
+
+def commit_changes(clone: OperatorClone, changes: Mapping[str, bytes | None]) -> None:
+    with RootDir(clone.folder) as root:
+        for path, content in changes.items():
+            if content is None:
+                root.remove(path)
+            else:
+                root.write(path, content, 0o644)
+    clone.commit(COMMIT_TITLE, changes)
+
+
+def push_or_propose(clone: OperatorClone) -> Proposal | None:
+    """Push the setup commit, if there is one. If main is protected, return its pull request."""
+    if not clone.unpushed():
+        return None
+    done = clone.run_git("push", "--quiet", "origin", "main")
+    if done.returncode == 0:
+        return None
+    if PROTECTED.search(done.stderr):
+        return propose_commits(clone, COMMIT_TITLE)
+    clone.git("reset", "--quiet", "--keep", "origin/main")  # the next run commits on the latest main
+    raise CommandError(f"the push to origin failed:\n{format_git_output(done)}")
+
+
+def _polling_controller(checkout: Checkout) -> Iterator[tuple[str, bytes]]:
+    """Yield the controller's module with a job that polls, since a forge has no hook. Keep custom values."""
+    blob = checkout.files.get(_CONTROLLER, b"")
+    if b"[gitmesh, deploy]" in blob:
+        blob = blob.replace(b"[gitmesh, deploy]", b"[gitmesh, deploy, --if-changed]")
+        yield _CONTROLLER, blob.replace(b"at: every 5m", b"at: every 30s")

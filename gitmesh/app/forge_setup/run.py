@@ -1,0 +1,273 @@
+"""The steps of `gitmesh forge setup`. Each derives its work from the current state, so a rerun resumes."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct, field
+
+from gitmesh.app.ci.files import ci_files
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.forge_setup.history import History
+from gitmesh.app.forge_setup.mesh_files import COMMIT_TITLE, commit_changes, push_or_propose, setup_changes
+from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
+from gitmesh.app.forge_setup.ssh_access import is_same_repository, plan_user_key, read_public_key
+from gitmesh.app.nodes.access import route_to
+from gitmesh.app.nodes.deploy_keys import plan_deploy_keys, repository_name
+from gitmesh.app.nodes.quick_pulls import quick_pulls
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
+from gitmesh.app.workspace.mesh_forge import self_hosting_warning
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.origin import scratch_repo
+from gitmesh.core.model.format_versions import V0_3, can_read
+from gitmesh.core.model.ids import node_of
+from gitmesh.forge.base import Forge, ForgeChange, MissingProtection
+from gitmesh.forge.connect import detect_kind, normalise_url, open_forge
+from gitmesh.forge.settings import plan_access, plan_protection, plan_repositories
+from gitmesh.repo.git.transport import Access, RemoteError, without_credentials
+from gitmesh.trust.documents import FRESH_REF
+
+_POLL_SECONDS = 5
+_CI_CONTROLLERS = (".github/workflows/deploy.yml", ".gitlab/deploy.yml")
+
+
+class SetupOptions(Struct, frozen=True, kw_only=True):
+    url: str
+    kind: str | None
+    mailbox: str | None
+    ssh_key: Path | None
+    dry_run: bool
+    wait_seconds: int
+
+
+class SetupResult(Struct):
+    """The applied or planned `changes`. The setup is complete unless it is `waiting` for something."""
+
+    changes: list[ForgeChange] = field(default_factory=list)
+    unprotected: list[MissingProtection] = field(default_factory=list)
+    waiting: dict[str, str] = field(default_factory=dict)
+    """The reason, by node or `main`."""
+    notes: list[str] = field(default_factory=list)
+
+
+def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable[[str], None]) -> SetupResult:
+    """Put the mesh on the forge at `options.url`. Raises `CommandError` and `RepoError`."""
+    checkout, url = open_mesh(repo).require_settings(), normalise_url(options.url)
+    known = checkout.mesh.forge if checkout.mesh.forge and checkout.mesh.forge.url == url else None
+    kind = options.kind or (known.kind if known else detect_kind(url))
+    if kind is None:
+        raise UsageError(f"cannot identify the forge at {url}\npass its kind with --forge")
+    origin, mailbox = open_forge(kind, url), options.mailbox
+    if is_same_repository(checkout.mesh.origin, url) or known:
+        mailbox = mailbox or repository_name(checkout.mesh.mailbox)
+    if not mailbox or mailbox == origin.name:
+        mailbox = f"{origin.name}-mailbox"
+    normalise_url(f"{url}/{mailbox}")
+    with scratch_repo() as cache:
+        access = Access(("-o", "StrictHostKeyChecking=accept-new"), helpers=checkout.folder)
+        clone, history = OperatorClone(checkout.folder), History(cache, access)
+        setup = _Setup(
+            options, clone, history, origin=origin, mailbox=origin.sibling(mailbox), on_progress=on_progress
+        )
+        setup.run()
+        return setup.result
+
+
+class _Setup(Struct):
+    options: SetupOptions
+    clone: OperatorClone
+    history: History
+    origin: Forge
+    mailbox: Forge
+    on_progress: Callable[[str], None]
+    result: SetupResult = field(default_factory=SetupResult)
+
+    def run(self) -> None:
+        folder, ci = self.clone.folder, ci_files(self.origin.kind)
+        is_pushed = git_output(folder, "rev-parse", "--verify", "refs/remotes/origin/main")
+        source = clone_origin_url(folder) if is_pushed else None
+        is_home = source and any(
+            is_same_repository(source, each) for each in (self.origin.url, _url(self.origin))
+        )
+        old = None if is_home else source
+        before, controller = self._check_mesh(source, old)
+        moved_to = self._check_repositories(before, old)
+
+        origin, mailbox = _url(self.origin), _url(self.mailbox)
+        changes = {} if moved_to else setup_changes(before, self.origin, origin, mailbox, ci)
+        after = before.with_files({path: changes[path] for path in changes.keys() & before.files.keys()})
+        self._apply(plan_access(self.origin, self.mailbox))
+        if changes:
+            if source and before.mesh.mailbox != mailbox and not self.options.dry_run:
+                is_shared = before.mesh.mailbox in ("", before.mesh.origin)
+                self.clone.git("config", PREVIOUS_MAILBOX, source if is_shared else before.mesh.mailbox)
+            self._step(
+                "files", f"commit {', '.join(sorted(changes))}", partial(commit_changes, self.clone, changes)
+            )
+        if source is None:
+            self._step("history", "push main", partial(self._push_first, origin))
+        elif not self.options.dry_run and (proposal := push_or_propose(self.clone)):
+            self.result.waiting["main"] = f"a merge; {proposal.describe()}"
+            if "mesh.yaml" in changes:
+                return
+
+        progress = partial(fetch_progress, after, old)
+        is_waiting = controller and self.options.wait_seconds and not self.options.dry_run
+        with quick_pulls(
+            {route_to(controller, folder)} if is_waiting and before.deployed_commit() else set()
+        ):
+            # Until the controller has its own keys, freezing or protecting origin would stop all deploys.
+            *_, ready = self._poll(progress, lambda each: each.blockers(controller, is_moving=bool(old)))
+            blockers = {} if moved_to else ready.blockers(controller, is_moving=bool(old))
+            if blockers and not self.options.dry_run:
+                self.result.waiting |= blockers
+                return
+            if old:
+                self._move(old, origin, mailbox, is_frozen=bool(moved_to))
+            self._apply(plan_deploy_keys(self.origin, self.mailbox, ready.keys))
+            keys_only = bool(controller) and not any((folder / each).exists() for each in _CI_CONTROLLERS)
+            self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
+            self._await_nodes(after, ready, controller)
+
+    def _check_mesh(self, source: str | None, old: str | None) -> tuple[Checkout, str]:
+        """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""
+        folder = self.clone.folder
+        if git_output(folder, "rev-parse", "--verify", "HEAD:mesh.yaml") is None:
+            commit = "git init --object-format=sha1 -b main && git add -A && git commit -m 'Create the mesh'"
+            raise CommandError("the mesh is not committed yet", commit)
+        if git_output(folder, "branch", "--show-current") != "main":
+            raise CommandError("this clone is not on main", "git switch main")
+        if has_uncommitted(folder, "trust", "nodes"):
+            raise CommandError("trust/ or nodes/ has uncommitted changes\ncommit or stash them", "git status")
+        if source:
+            self.clone.fast_forward(COMMIT_TITLE)
+        checkout = open_mesh(folder, "HEAD")
+        resolution, refusals = checkout.resolve()
+        if refusals:
+            raise RefusedError("main does not resolve; nothing was changed", "gitmesh check")
+        if not can_read(resolution.formats, V0_3):
+            raise RefusedError(
+                f"nodes can switch to a forge only if the mesh uses the formats of gitmesh {V0_3}\n"
+                f"upgrade the nodes, then deploy a commit that only sets `gitmesh: '{V0_3}'` in mesh.yaml "
+                "(docs/how-to/upgrade.md)"
+            )
+        controller = node_of(resolution.holders.get("mesh-controller", ""))
+        if not controller and (old or not any((folder / each).exists() for each in _CI_CONTROLLERS)):
+            raise RefusedError(
+                "no node runs the controller, so nothing would deploy from the forge\n"
+                "assign the controller to the node that has its key, and push",
+                f"gitmesh assign gitmesh-controller {checkout.mesh.vault or 'NODE'} --hold mesh-controller",
+            )
+        if warning := self_hosting_warning(resolution, self.origin.url):
+            self.on_progress(f"warning: {warning}")
+        return checkout, controller
+
+    def _check_repositories(self, checkout: Checkout, old: str | None) -> str | None:
+        """Create missing repositories and refuse foreign content. Return where `old` has moved, if it has."""
+        moved_to, mesh = old and self.history.moved_to(old), checkout.mesh
+        if moved_to and moved_to != _url(self.origin):
+            raise RefusedError(
+                "this mesh has already moved", shlex.join(["git", "remote", "set-url", "origin", moved_to])
+            )
+        if self.options.ssh_key:
+            self._apply(plan_user_key(self.origin, read_public_key(self.options.ssh_key)))
+        has_mesh = False
+        planned = list(plan_repositories(self.origin, self.mailbox))
+        try:
+            for forge in (self.origin, self.mailbox):
+                self._apply(each for each in planned if each.repository == forge.full_name)
+                if forge.awaits_creation:
+                    continue
+                if forge is self.origin:
+                    has_mesh = self.history.check_origin(
+                        _url(forge), mesh.id, may_exist=not old or bool(moved_to)
+                    )
+                elif not ((has_mesh or moved_to) and is_same_repository(mesh.mailbox, _url(forge))):
+                    self.history.check_mailbox(_url(forge))
+        except RemoteError as error:
+            raise CommandError(
+                f"{error.message}\ngit needs SSH access to the forge; if your account has no key, add one",
+                f"gitmesh forge setup {self.origin.url} --ssh-key ~/.ssh/id_ed25519.pub",
+            ) from None
+        return moved_to
+
+    def _push_first(self, origin: str) -> None:
+        self.clone.git(
+            "remote", "set-url" if clone_origin_url(self.clone.folder) else "add", "origin", origin
+        )
+        self.clone.git("push", "--quiet", "--set-upstream", "origin", "main", failed="cannot push main")
+
+    def _move(self, old: str, origin: str, mailbox: str, *, is_frozen: bool) -> None:
+        def copy() -> None:
+            self.history.copy_mailbox(
+                git_output(self.clone.folder, "config", PREVIOUS_MAILBOX) or old, mailbox
+            )
+            self.history.copy_origin(old, origin)
+
+        def switch_clone() -> None:
+            self.clone.git("remote", "set-url", "origin", origin)
+            self.clone.fast_forward()
+
+        if not is_frozen:
+            freeze = partial(self.history.freeze, old, origin, int(time.time()))
+            self._step("freeze", f"stop deploying from {without_credentials(old)}", freeze)
+        if not is_frozen or FRESH_REF not in self.history.refs(origin):
+            self._step("history", "copy the branches, the deployment and the mailbox", copy)
+        self._step("clone", "use it as this clone's origin", switch_clone)
+
+    def _await_nodes(self, checkout: Checkout, last: NodeProgress, controller: str) -> None:
+        """Register keys as nodes report them, until all nodes have switched."""
+        if self.options.dry_run:
+            self.result.waiting |= last.pending
+            return
+        for progress in self._poll(partial(fetch_progress, checkout, None), lambda each: each.pending):
+            if progress.keys != last.keys:
+                self._apply(plan_deploy_keys(self.origin, self.mailbox, progress.keys))
+            last = progress
+        self.result.waiting |= last.pending
+        if last.pending:
+            return
+        git_output(checkout.folder, "config", "--unset", PREVIOUS_MAILBOX)
+        if not last.is_deployed and controller:
+            self.result.notes += first_steps(checkout, controller)
+        if holder := checkout.resolve()[0].holders.get("mesh-git"):
+            self.result.notes.append(f"retire the old git host: gitmesh unassign {holder} --pr")
+
+    def _poll(
+        self, fetch: Callable[[], NodeProgress], awaited: Callable[[NodeProgress], dict[str, str]]
+    ) -> Iterator[NodeProgress]:
+        """Yield the progress until nothing is `awaited` or the time is up."""
+        deadline, shown = time.monotonic() + self.options.wait_seconds, ""
+        while True:
+            yield (progress := fetch())
+            names = ", ".join(awaited(progress))
+            if not names or self.options.dry_run or time.monotonic() >= deadline:
+                return
+            if names != shown:
+                self.on_progress(f"waiting for {'the deployment' if names == 'main' else names}")
+            shown = names
+            time.sleep(_POLL_SECONDS)
+
+    def _step(self, setting: str, description: str, apply: Callable[[], object]) -> None:
+        self._apply([ForgeChange(self.origin.full_name, setting, description, apply)])
+
+    def _apply(self, plan: Iterable[ForgeChange | MissingProtection]) -> None:
+        for each in plan:
+            if isinstance(each, MissingProtection):
+                self.result.unprotected.append(each)
+                continue
+            self.on_progress(f"{each.repository}: {'would ' * self.options.dry_run}{each.description}")
+            if not self.options.dry_run:
+                each.apply()
+            self.result.changes.append(each)
+
+
+def _url(forge: Forge) -> str:
+    """Return the repository's SSH URL, or its web URL if it does not exist yet."""
+    repository = forge.repository()
+    return repository.ssh_url if repository else forge.url

@@ -1,0 +1,98 @@
+"""Register the SSH keys of nodes and the controller on the mesh's forge."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.mesh_forge import reviewed_forge
+from gitmesh.core.declare.declarations import build_remotes_spec
+from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.remotes import KeyRole
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.forge.base import DeployKey, Forge, ForgeChange, ForgePlan
+from gitmesh.forge.connect import open_forge
+from gitmesh.forge.settings import KEY_PREFIX, plan_keys
+from gitmesh.repo.git.run import RepoError
+from gitmesh.trust.documents import Report
+
+NeededKeys = Mapping[tuple[str, KeyRole], str | None]
+"""Public keys by node and role. None is a key that the node has not reported yet."""
+
+
+def needed_keys(resolution: Resolution, reports: Mapping[str, Report]) -> NeededKeys:
+    """Return the keys of unrevoked nodes, from their verified `reports` or else their enrolment."""
+    needed = {}
+    for name, node in sorted(resolution.mesh.nodes.items()):
+        if node.keys is not None and node.state != "revoked":
+            reported = reports[name].remotes if name in reports else None
+            known = {**_enrolled_keys(node), **(reported.keys if reported else {})}
+            # The mesh assigns the roles, so a node cannot claim the controller's access.
+            needed |= {(name, role): known.get(role) for role in build_remotes_spec(resolution, name).keys}
+    return needed
+
+
+def _enrolled_keys(node: Node) -> Mapping[str, str | None]:
+    return {} if node.keys is None else {KeyRole.NODE: node.keys.git, **(node.keys.forge or {})}
+
+
+def plan_deploy_keys(
+    origin: Forge, mailbox: Forge, needed: NeededKeys, nodes: Collection[str] | None = None
+) -> ForgePlan:
+    """Plan to register the `needed` keys, and to remove the other keys of `nodes` (default: all nodes)."""
+    is_separate = any(role is KeyRole.NODE_MAILBOX for _, role in needed)
+    sender = KeyRole.NODE_MAILBOX if is_separate else KeyRole.NODE
+    kept = {f"{role} {node}" for node, role in needed}
+    for forge, writable in (
+        (mailbox, {sender: True, KeyRole.CONTROLLER_MAILBOX: False}),
+        (origin, {KeyRole.NODE: False, KeyRole.CONTROLLER: True}),
+    ):
+        # The controller comes last, so that it wins if a node reports the controller's key as its own.
+        wanted = [
+            DeployKey(f"{role} {node}", key, writable[role])
+            for role in writable
+            for (node, each), key in needed.items()
+            if key and each is role
+        ]
+        others = {each.title.removeprefix(KEY_PREFIX) for each in forge.deploy_keys().values()} - kept
+        yield from plan_keys(
+            forge, wanted, [each for each in others if nodes is None or _owner(each) in nodes]
+        )
+
+
+def _owner(title: str) -> str:
+    return title.rpartition(" ")[2]
+
+
+def repository_name(url: str) -> str:
+    return url.rpartition("/")[2].removesuffix(".git")
+
+
+def update_node_keys(folder: Path, name: str, *, revoke: bool = False) -> list[str]:
+    """Register the keys in a node's file on the forge, or remove the node's keys. Return messages.
+
+    A failure is returned as the remaining step, because it must not hold up a revocation.
+    """
+    location = reviewed_forge(folder)
+    if location is None or not location.host_keys:
+        return []
+    resolution, done = open_mesh(folder, quiet=True).resolve()[0], []
+    needed = {id_: key for id_, key in needed_keys(resolution, {}).items() if id_[0] == name and not revoke}
+    try:
+        reviewed = open_mesh(folder, "refs/remotes/origin/main").mesh
+        origin = open_forge(location.kind, location.url)
+        mailbox, names = origin.sibling(repository_name(reviewed.mailbox)), {name}
+        if node := reviewed.nodes.get(name):  # a renamed node's keys keep their titles
+            own = _enrolled_keys(node).values()
+            listed = origin.deploy_keys().values()
+            names |= {_owner(each.title) for each in listed if " ".join(each.key.split()[:2]) in own}
+            names |= {node.was or name}
+        for change in plan_deploy_keys(origin, mailbox, needed, names):
+            if isinstance(change, ForgeChange):
+                change.apply()
+                done.append(f"{change.repository}: {change.description} (done)")
+    except RepoError as error:
+        done += f"the deploy keys of {name} were not updated: {error.message}".splitlines()
+        done.append(f"remaining step, once this change is merged: gitmesh forge setup {location.url}")
+    return done

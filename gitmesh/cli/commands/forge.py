@@ -1,0 +1,101 @@
+"""`gitmesh forge`: use GitHub, GitLab, Gitea or Forgejo as the git host."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import click
+
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.report.safe import safe
+
+_EXAMPLE = "Example: gitmesh forge setup https://github.com/acme/mesh"
+
+
+@click.group(epilog=_EXAMPLE)
+def forge() -> None:
+    """Set up pull requests on GitHub, GitLab or Gitea."""
+
+
+@forge.command(epilog=_EXAMPLE)
+@click.argument("url")
+@click.option(
+    "--forge",
+    "kind",
+    type=click.Choice(("github", "gitlab", "gitea", "forgejo")),
+    help="Kind of forge. Default: detect it.",
+)
+@click.option("--mailbox", metavar="NAME", help="Repository for node reports. Default: REPOSITORY-mailbox.")
+@click.option(
+    "--ssh-key",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="Add this public key to your account, if you cannot use git over SSH there yet.",
+)
+@click.option("--dry-run", is_flag=True, help="Only list the changes, including settings that have drifted.")
+@click.option(
+    "--wait",
+    type=click.IntRange(0),
+    default=6,
+    metavar="MINUTES",
+    help="Wait up to MINUTES for the controller, and again for the nodes. Default: 6.",
+)
+@repo_option
+@format_option
+def setup(
+    url: str,
+    kind: str | None,
+    mailbox: str | None,
+    ssh_key: Path | None,
+    dry_run: bool,
+    wait: int,
+    repo: Path | None,
+    form: str,
+) -> None:
+    """Move the mesh to a forge and require pull requests.
+
+    Creates the repository at the web address URL and a mailbox beside it, commits the CI files, registers
+    the nodes' keys and protects the branches. Running nodes switch without restarting any service.
+
+    The token comes from GITMESH_FORGE_TOKEN, the forge's usual variable, or gh, glab or tea. It is not
+    stored.
+
+    Run the command again to resume, to correct changed settings or to upgrade CI. It exits with 75 if it is
+    still waiting for a merge, a deployment or a node.
+    """
+    from gitmesh.app.forge_setup.run import SetupOptions, set_up_forge
+
+    def show(text: str) -> None:
+        click.echo("\n  ".join(map(safe, text.splitlines())), err=form == "json")
+
+    options = SetupOptions(
+        url=url, kind=kind, mailbox=mailbox, ssh_key=ssh_key, dry_run=dry_run, wait_seconds=60 * wait
+    )
+    with report_errors_as(form):
+        result = set_up_forge(repo, options, show)
+    if form == "json":
+        settings = {
+            name: [
+                {key: getattr(each, key) for key in ("repository", "setting", "description")}
+                for each in found
+            ]
+            for name, found in (("changes", result.changes), ("unprotected", result.unprotected))
+        }
+        click.echo(json.dumps({"v": 1, **settings, "waiting": result.waiting, "next": result.notes}))
+    else:
+        for each in result.unprotected:
+            show(f"not protected: {each.repository}: {each.description}")
+        for name, reason in result.waiting.items():
+            show(f"{name} {'would wait' if dry_run else 'is waiting'} for {reason}")
+        if dry_run:
+            show("dry run: nothing was changed" if result.changes else "no changes are needed")
+        elif result.waiting:
+            show("the setup is unfinished, and services keep running\nrun this command again to continue")
+        else:
+            show(f"the mesh is set up at {url}")
+        for note in result.notes:
+            show(f"next: {note}")
+    if result.waiting and not dry_run:
+        sys.exit(75)

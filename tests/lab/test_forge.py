@@ -1,0 +1,122 @@
+"""Move a mesh from `gitmesh start` to a real Gitea, then change it through pull requests.
+
+The nodes and the controller run on their own timers. The tests share state and run in order.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import re
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from gitmesh.forge.client import ForgeError
+from tests.forge.actions_runner import ActionsRunner
+from tests.forge.gitea_server import SETUP_SCOPES, GiteaServer, running_gitea, wait_for
+from tests.lab.lab import Lab
+from tests.lab.network import WORLD
+from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+REPOSITORY = "acme/mesh"
+Record = Callable[[str, object], None]
+
+
+@contextmanager
+def in_network_of(process: int) -> Iterator[None]:
+    """Run this thread and its new child processes in another network namespace."""
+    setns = ctypes.CDLL(None).setns
+    with Path("/proc/thread-self/ns/net").open() as own, Path(f"/proc/{process}/ns/net").open() as other:
+        assert setns(other.fileno(), 0) == 0
+        try:
+            yield
+        finally:
+            assert setns(own.fileno(), 0) == 0
+
+
+@dataclass
+class Scene:
+    lab: Lab
+    gitea: GiteaServer
+    runner: ActionsRunner
+
+    def run(self, line: str) -> str:
+        return run_on_laptop(self.lab, f"export GITEA_TOKEN=$(cat token) && cd example && {line}").said
+
+    def propose(self, line: str, *, passes: bool = True) -> int:
+        """Run a command that opens a pull request, run its check, and return its number."""
+        number = int(re.findall(r"/pulls/(\d+)", self.run(line))[0])
+        job = self.runner.run_next("pull_request")
+        assert job.passed is passes, job.log
+        return number
+
+    def merge(self, number: int) -> str:
+        self.gitea.merge(REPOSITORY, number)
+        return self.run("git pull -q && git rev-parse HEAD").strip()
+
+    def await_success(self, commit: str) -> None:
+        def has_succeeded() -> bool:
+            time.sleep(3)
+            statuses = self.gitea.api("GET", f"/repos/{REPOSITORY}/commits/{commit}/status")["statuses"] or ()
+            return ("gitmesh/deploy", "success") in {(each["context"], each["status"]) for each in statuses}
+
+        wait_for(has_succeeded, 900)
+
+
+@pytest.fixture(scope="module")
+def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+    folder = tmp_path_factory.mktemp("lab")
+    with (
+        boot_machines(folder / "machines") as lab,
+        in_network_of(lab.network.enclosure.first),
+        running_gitea(f"{WORLD}.1") as gitea,
+    ):
+        (lab[LAPTOP].home / "token").write_text(gitea.create_token(*SETUP_SCOPES))
+        (lab[LAPTOP].home / "status-token").write_text(gitea.create_token("write:repository"))
+        run_on_laptop(lab, f"{START} --yes")
+        # The lab has no package index, so jobs use the gitmesh under test.
+        yield Scene(lab, gitea, ActionsRunner(gitea, folder / "jobs", skip=["Install gitmesh"]))
+
+
+def test_one_command_migrates_without_a_restart(scene: Scene, record_property: Record) -> None:
+    server, containers = scene.lab[SERVER], "podman ps --sort names --format '{{.ID}} {{.StartedAt}}'"
+    before, began = server.shell(containers), time.monotonic()
+    print(scene.run(f"gitmesh forge setup {scene.gitea.url}/{REPOSITORY} --ssh-key ~/.ssh/id_ed25519.pub"))
+    record_property("setup_seconds", time.monotonic() - began)
+    assert f"{REPOSITORY}.git" in server.shell("cat /etc/gitmesh/node.yaml")
+    scene.run("gitmesh status --watch")
+    assert before and server.shell(containers) == before
+
+
+def test_bad_pull_request_cannot_merge(scene: Scene) -> None:
+    number = scene.propose(f"gitmesh assign gitea {SERVER} --pr", passes=False)  # it has no public name
+    with pytest.raises(ForgeError):
+        scene.gitea.merge(REPOSITORY, number, force=True)
+
+
+def test_old_git_host_is_retired_and_a_node_joins(scene: Scene) -> None:
+    scene.merge(scene.propose(f"gitmesh unassign gitmesh-git@{SERVER} --pr"))
+    scene.merge(scene.propose("gitmesh forge token --pr < ~/status-token"))
+    join = f"gitmesh node add {SECOND} --on root@{scene.lab.addresses[SECOND]} --pr"
+    scene.await_success(scene.merge(scene.propose(join)))
+    scene.lab[SERVER].shell("mv /srv/git /srv/retired")
+
+
+def test_good_pull_request_runs_and_shows_its_status(scene: Scene, record_property: Record) -> None:
+    number = scene.propose(f"gitmesh add gitea --node {SECOND} --yes")
+    (comment,) = scene.gitea.api("GET", f"/repos/{REPOSITORY}/issues/{number}/comments")
+    assert f"gitea@{SECOND}" in comment["body"]
+    deploy = f"/repos/{REPOSITORY}/branches/deploy"
+    before, began = scene.gitea.api("GET", deploy)["commit"]["id"], time.monotonic()
+    commit = scene.merge(number)
+    wait_for(lambda: scene.gitea.api("GET", deploy)["commit"]["id"] != before, 300)
+    record_property("merge_to_deploy_seconds", time.monotonic() - began)
+    scene.await_success(commit)
+    record_property("merge_to_success_seconds", time.monotonic() - began)
+    assert "example.gitea." in scene.lab[SECOND].shell("podman ps --format '{{.Names}}'")
+    scene.run("gitmesh audit")
