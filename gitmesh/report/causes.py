@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.condition import IN_PROGRESS_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
     has_command_for_node,
@@ -20,7 +21,6 @@ from gitmesh.core.model.frozen_text import (
     needs_vault_recovery,
     parse_unreachable,
 )
-from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, describe_losses

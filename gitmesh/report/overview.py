@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
     CONFIRM_DATA_PATTERN,
@@ -16,7 +17,6 @@ from gitmesh.core.model.frozen_text import (
     is_data_lost,
     needs_vault_recovery,
 )
-from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import status as by_node

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.report.status import NodeStatus, RotationProgress

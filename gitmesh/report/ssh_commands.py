@@ -10,8 +10,8 @@ import re
 import shlex
 from collections.abc import Callable
 
+from gitmesh.core.data.command_guard import GUARDED, UNTIL
 from gitmesh.core.model.frozen_text import NOT_DONE, RSYNC
-from gitmesh.core.model.guarded_command import GUARDED, UNTIL
 from gitmesh.report.hint import Hint
 
 Ssh = Callable[[str], str]

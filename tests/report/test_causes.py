@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import explain
+from gitmesh.core.data.command_guard import guarded_by
 from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
-from gitmesh.core.model.guarded_command import guarded_by
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.report.causes import Cause, fold_causes

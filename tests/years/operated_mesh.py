@@ -22,7 +22,7 @@ from click.testing import CliRunner
 from gitmesh.app.demo_postgres import PostgresServer, find_postgres
 from gitmesh.app.nodes.access import Route
 from gitmesh.cli.main import cli
-from gitmesh.core.model.guarded_command import GUARDED
+from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.host.node.state import APPLIED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.host.node.expectations import folder_of
 from gitmesh.host.node.installation import read_installation
+from gitmesh.host.node.markers import folder_of
 from gitmesh.host.pull.boot import boot
 from gitmesh.host.pull.glance import glance
 from gitmesh.host.runtimes import start_guard

@@ -16,7 +16,8 @@ from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
 
-from gitmesh.core.model.marker import ContentVerdict, classify_content
+from gitmesh.core.data.admission import ContentVerdict, classify_content
+from gitmesh.core.data.admission_types import DirectoryReason
 from gitmesh.deploy import publish
 from tests.in_process_git import in_process_git
 from tests.world import git
@@ -119,9 +120,9 @@ def _without_parents(commit: Callable[..., str]) -> Callable[..., str]:
     return lambda cache, files, parents, *more: commit(cache, files, (), *more)
 
 
-def _accept_missing_data(*given: Any, **named: Any) -> ContentVerdict:
+def _accept_missing_data(*given: Any, **named: Any) -> ContentVerdict | DirectoryReason:
     found = classify_content(*given, **named)
-    return ContentVerdict.BEGINS if found is ContentVerdict.GONE else found
+    return ContentVerdict.NEW if found is DirectoryReason.MISSING else found
 
 
 INJECTED_FAULTS: dict[str, tuple[str, Any, Callable[[Year], None], type[AssertionError], str]] = {
@@ -134,7 +135,7 @@ INJECTED_FAULTS: dict[str, tuple[str, Any, Callable[[Year], None], type[Assertio
         lambda year: year.takes_another_image(who=0, days=1), StuckError, "gitmesh deploy",
     ),
     "an empty folder taken": (
-        "gitmesh.host.apply.directory_checks.classify_content", _accept_missing_data,
+        "gitmesh.core.data.admission.classify_content", _accept_missing_data,
         lambda year: year.a_disk_is_lost_and_found(who=0, mounted=True, days=1),
         DataLostError, "in its database and .. in files",
     ),

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from gitmesh.core.data.copy_commands import server_of
 from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec
-from gitmesh.core.model.data_copy import server_of
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.schedule import in_zone

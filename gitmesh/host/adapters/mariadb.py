@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from gitmesh.core.model.data_copy import HALF
+from gitmesh.core.data.copy_commands import HALF
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import (
     IDENTITY,

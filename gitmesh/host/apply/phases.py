@@ -23,7 +23,6 @@ from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.core.model.paths import contains_any_path, is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.directory_checks import Directories
 from gitmesh.host.apply.placement import (
     Placement,
     awaits_upgrade,
@@ -36,6 +35,7 @@ from gitmesh.host.apply.placement import (
 )
 from gitmesh.host.apply.start_rounds import start_in_rounds
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade
+from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDeclaration
 from gitmesh.host.node import clock
 from gitmesh.host.node.programs import ContainerError
@@ -176,15 +176,15 @@ def _removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Colle
     return [each for each in sorted(set(before) - filled.declared) if module_of(each) not in modules]
 
 
-def directories_of(root: RootDir, runtime: Runtime, filled: FilledAssignment, now: int) -> Directories:
-    """Return a checker for the assignment's directories. If the runtime fails, they count as unused."""
+def directories_of(root: RootDir, runtime: Runtime, filled: FilledAssignment, now: int) -> DirectoryObserver:
+    """Return an observer for the assignment's directories. If the runtime fails, they count as unused."""
 
     def is_running(location: str) -> bool:
         with suppress(ContainerError, OSError):
             return runtime.runs_on(filled, location)
         return False
 
-    return Directories(root, filled, is_running, now, starts=runtime.starts_containers)
+    return DirectoryObserver(root, filled, is_running, now, starts_containers=runtime.starts_containers)
 
 
 def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:

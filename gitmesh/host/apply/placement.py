@@ -13,24 +13,17 @@ from contextlib import suppress
 
 from msgspec import Struct, field
 
+from gitmesh.core.data.admission import admit, admit_unchanged, admit_upgrade
+from gitmesh.core.data.admission_types import DirectoryDecision, DirectoryReason, ReadFailure, Start, Stop
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import Owner, PathEscapeError, RootDir
-from gitmesh.host.apply.copy_hints import (
-    copies_aside,
-    copy_hint,
-    is_in_systems_use,
-    last_place,
-    upgrade_hint,
-    with_earlier_places,
-)
-from gitmesh.host.apply.directory_checks import ContentGoneError, Directories, OlderCopyError
-from gitmesh.host.apply.marked_folder import is_awaited
-from gitmesh.host.fill.result import FilledAssignment, FilledDirectory, assign_command
-from gitmesh.host.node.expectations import holds_anything
+from gitmesh.host.data.instructions import DirectoryInstructions
+from gitmesh.host.data.observe import DirectoryObserver, holds_system_files
+from gitmesh.host.data.store import apply_updates
+from gitmesh.host.fill.result import FilledAssignment, FilledDirectory
+from gitmesh.host.node.markers import MARKER, holds_anything
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.node.state import APPLYING, AppliedAssignment, ManagedDirectory, StateStore
+from gitmesh.host.node.state import APPLYING, AppliedAssignment, ManagedDirectory
 from gitmesh.host.runtimes.base import FILES, SECRETS, Runtime, RuntimeFile
 
 
@@ -57,7 +50,7 @@ class Placement(Struct):
 
 
 def awaits_upgrade(
-    directories: Directories, before: AppliedAssignment, placement: Placement, has_containers: bool
+    directories: DirectoryObserver, before: AppliedAssignment, placement: Placement, has_containers: bool
 ) -> bool:
     """Return whether the assignment must stay unchanged until an operator upgrades its data (G8).
 
@@ -70,16 +63,19 @@ def awaits_upgrade(
     missing, awaited = {}, {}
     for name in sorted(all_.keys() - upgraded):
         try:
-            directories.check_still_there(name, before.directories.get(name))
+            decision = admit_unchanged(*directories.observe(name, before.directories))
+            if instructions := _record_decision(directories, name, decision):
+                missing[name] = instructions.describe()
         except (OSError, PathEscapeError) as error:
             missing[name] = error_reason(error)
     for name in upgraded:
         try:
-            why = directories.await_upgrade(name, has_containers and not missing)
+            target = directories.root.shown(all_[name].location)
+            decision = admit_upgrade(*directories.observe(name, before.directories), target)
+            if instructions := _record_decision(directories, name, decision):
+                awaited[name] = instructions.describe_upgrade(has_containers and not missing)
         except (OSError, PathEscapeError) as error:
-            why = error_reason(error)
-        if why:
-            awaited[name] = why
+            awaited[name] = error_reason(error)
     for name, why in (missing | awaited if awaited else {}).items():
         shown = directories.root.shown(all_[name].location)
         placement.failed[shown] = placement.blocked[all_[name].location] = why
@@ -88,47 +84,27 @@ def awaits_upgrade(
 
 
 def place_directories(
-    root: RootDir, runtime: Runtime, directories: Directories, before: AppliedAssignment, placement: Placement
+    root: RootDir,
+    runtime: Runtime,
+    directories: DirectoryObserver,
+    before: AppliedAssignment,
+    placement: Placement,
 ) -> None:
     """Create the directories with their owners and modes (E5, E6).
 
     A directory fails and is left unchanged if its data is missing or still at a previous location (G8).
     """
     filled = directories.filled
-    node = node_of(filled.id)
     for name, each in filled.directories.items():
         wanted = {name: each.location} | {f"{name}/{sub}": f"{each.location}/{sub}" for sub in each.subs}
         shown = root.shown(each.location)
         try:
-            origin = None if each.moving is None or each.moving.node == node else each.moving
-            if origin is not None:
-                if (
-                    directories.was_awaited(name)
-                    and name not in before.directories
-                    and _is_new_location(root, each)
-                ):
-                    directories.outdate(name)  # copied for a move that was reverted
-                directories.await_content(name)
-                directories.check_free(name)
-            elif each.lost and is_awaited(root, each) and each.moving is None:
-                directories.await_content(name)  # any backup is acceptable now
-            if each.unstopped is not None:
-                directories.await_content(name)
-                if each.unstopped.seen:
-                    directories.outdate(name)
-            if each.moving is not None and each.earlier is not None:
-                if origin is None:
-                    directories.check_latest(name, before.directories.get(name))
-                directories.await_content(name)
-                raise ContentGoneError(
-                    str(each.unstopped or _upgrade_instructions(filled.id, name, each.moving, each.earlier))
-                )
-            if directories.missed_its_move(name):
-                directories.await_content(name)
-            if each.unstopped is not None and origin is None:
-                raise OlderCopyError(str(each.unstopped))
-            allowed = [] if origin is not None else directories.check(name, before.directories)
-            for key, location in wanted.items():
+            expected, observed = directories.observe(name, before.directories)
+            decision = admit(expected, observed)
+            instructions = _record_decision(directories, name, decision)
+            # A copy from another node needs its destination to exist.
+            creates = instructions is None or instructions.problem.reason is DirectoryReason.ON_OTHER_NODE
+            for key, location in wanted.items() if creates else ():
                 shown = root.shown(location)
                 directory = _desired_directory(
                     root,
@@ -138,51 +114,36 @@ def place_directories(
                     location=location,
                     before=before.directories.get(key),
                 )
-                if each.owner is None and origin is None and not root.exists(location):
+                if each.owner is None and instructions is None and not root.exists(location):
                     runtime.populate(filled, location, (directory.owner, directory.mode))
                 _place_directory(root, key, directory, before, placement)
             shown = root.shown(each.location)
-            if origin is not None:
-                older = directories.has_older(name)
-                how = str(
-                    each.unstopped
-                    or copy_hint(root, filled.id, name, origin=origin, location=shown, older=older, each=each)
-                )
-                raise OlderCopyError(how) if older else ContentGoneError(how)
-            placement.drifted += map(root.shown, directories.keep(allowed))
+            if isinstance(decision, Start):
+                apply_updates(root, decision.once_created)
+                placement.drifted += (root.shown(f"{at}/{MARKER}") for at in decision.repaired)
+            elif instructions is not None:
+                last = each.location if expected.remote else expected.applied_at or each.location
+                why = placement.blocked[each.location] = instructions.describe()
+                placement.failed[shown] = instructions.with_other_locations(why, last)
+                placement.reasons[shown] = Reason.DATA_MISSING
+                placement.outdated |= isinstance(decision, Stop)
         except (OSError, PathEscapeError, ContainerError) as error:
             placement.failed[shown] = error_reason(error)
             if isinstance(error, OSError) and error.errno == errno.ELOOP:
                 place = f"gitmesh place {filled.id} {name} PATH"
                 placement.failed[shown] += f"; mount the directory there, or specify its real path: {place}"
-            if isinstance(error, ContentGoneError):
-                why = error_reason(error)
-                with suppress(OSError, PathEscapeError):
-                    last = before.directories.get(name, each).location if origin is None else each.location
-                    why = last_place(root, each, last) + copies_aside(root, each) + why
-                with suppress(OSError, PathEscapeError):
-                    if each.unconfirmed and each.unstopped is None and is_awaited(root, each):
-                        why = with_earlier_places(
-                            root, filled.id, name, each=each, location=root.shown(each.location), why=why
-                        )
-                placement.failed[shown] = why
-                placement.blocked[each.location] = error_reason(error)
-                placement.reasons[shown] = Reason.DATA_MISSING
-                placement.outdated = placement.outdated or isinstance(error, OlderCopyError)
 
 
-def _is_new_location(root: RootDir, directory: FilledDirectory) -> bool:
-    """Return whether no applied assignment uses this location, even under a name from before a rename."""
-    applied = StateStore(root).applied().assignments.values()
-    return all(one.location != directory.location for each in applied for one in each.directories.values())
-
-
-def _upgrade_instructions(id_: str, name: str, origin: DataOrigin, version: str) -> str:
-    return (
-        f"its data in {origin.location} on {origin.node} {upgrade_hint(version)}; the service does not "
-        "start, even at boot, until you do that or revert the upgrade; then confirm the move: "
-        f"{assign_command(id_, f'--moved {name}')}"
-    )
+def _record_decision(
+    directories: DirectoryObserver, name: str, decision: DirectoryDecision
+) -> DirectoryInstructions | None:
+    """Store the decision's updates, and return instructions unless it is `Start`. Raises any read error."""
+    apply_updates(directories.root, decision.updates)
+    if isinstance(decision, Start):
+        return None
+    if isinstance(decision.why, ReadFailure):
+        raise decision.why.error
+    return DirectoryInstructions(directories.root, directories.filled, name, decision.why)
 
 
 def _desired_directory(
@@ -218,7 +179,7 @@ def _place_directory(
     keeps_owner = _chown_failed_before(root, before, wanted.location)
     if found is None or not _directory_matches(found, wanted, keeps_owner):
         was_ours = any(each.location == wanted.location for each in before.directories.values())
-        if found is not None and not was_ours and is_in_systems_use(root, wanted.location):
+        if found is not None and not was_ours and holds_system_files(root, wanted.location):
             owner = ":".join(map(str, wanted.owner))
             raise OSError(
                 "is a system directory, so its owner and mode were not changed; place the data in a "

@@ -14,23 +14,16 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from gitmesh.core.adopt.inspect_output import RunningContainer
+from gitmesh.core.data.marker import FreshStart
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.marker import FreshStart
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import Orphan
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.apply.placement import error_reason
-from gitmesh.host.node.expectations import (
-    MARKER,
-    expectations,
-    expected_in,
-    folder_of,
-    forget,
-    holds_anything,
-    is_same_folder,
-    marker_in,
-)
+from gitmesh.host.data.store import expected_in, forget
+from gitmesh.host.node.disks import is_same_folder
 from gitmesh.host.node.home import HOME
+from gitmesh.host.node.markers import MARKER, expectations, folder_of, holds_anything, marker_in
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import AppliedState
 

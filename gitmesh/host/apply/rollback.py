@@ -28,8 +28,8 @@ from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import LEFT, ApplyResult, apply, directories_of
 from gitmesh.host.apply.placement import error_reason
+from gitmesh.host.data.store import allow_commands, apply_updates
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
-from gitmesh.host.node.expectations import allow_commands
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import FAILED, AppliedAssignment, FailedDeclaration, RunHistory, StateStore
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime
@@ -127,7 +127,8 @@ def apply_or_roll_back(
         for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
             if histories[id_].stands.state is AssignmentHealth.WORKS and not _is_start_blocked(samples[id_]):
                 with suppress(OSError):  # the next pull detects a full or broken disk again
-                    directories_of(root, runtime, chosen.runs[id_], now).mark_working()
+                    observer = directories_of(root, runtime, chosen.runs[id_], now)
+                    apply_updates(root, observer.initialised_folders())
                 with suppress(OSError, ContainerError):
                     runtime.catch_up(chosen.runs[id_])
         failed = {

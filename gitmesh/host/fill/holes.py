@@ -17,6 +17,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.contract.values import check_value
+from gitmesh.core.data.marker import marker_of
 from gitmesh.core.model import codec
 from gitmesh.core.model import file_formats as formats
 from gitmesh.core.model.declaration import (
@@ -37,8 +38,7 @@ from gitmesh.core.model.declaration import (
 )
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read
-from gitmesh.core.model.ids import node_of, renamed_id
-from gitmesh.core.model.marker import marker_of
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.model.rotation import Phase, Slot
@@ -104,16 +104,8 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
     done: dict[str, FilledAssignment] = {}
     waiting: list[Dependency] = []
     withheld: list[WithheldValue] = []
-    resting = {}
     for id_, spec in sorted(declaration.assignments.items()):
         problems = filler.find_problems(id_, assignment_holes(spec))
-        if spec.moving and not problems:
-            # The service keeps using the old provider until the new provider is ready.
-            resting[id_] = {name: _move_instructions(declaration, id_, name) for name in spec.moving}
-            continue
-        if left := _stale_login_messages(declaration, values, id_):
-            resting[id_] = left
-            continue
         if not problems:
             filled = filler.fill_assignment(id_, spec)
             if isinstance(filled, FilledAssignment):
@@ -122,82 +114,7 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
             problems = (filled,)
         waiting += [each for each in problems if isinstance(each, Dependency)]
         withheld += [each for each in problems if isinstance(each, WithheldValue)]
-    return FilledDeclaration(done, tuple(waiting), tuple(withheld), awaiting_data=resting)
-
-
-_COPY = "copy the data to the new provider, or restore a backup there"
-
-
-def copy_instructions(spec: AssignmentSpec, name: str) -> str:
-    """Return instructions for copying the data of requirement `name` to its provider."""
-    return f"copy the data: {spec.bring[name]}" if spec.bring.get(name) else _COPY
-
-
-def awaiting_data_message(provider: str | None, spec: AssignmentSpec, name: str) -> str:
-    """Return the message for data that a commit marks as moved but that `provider` does not have.
-
-    Only the copy command names the source, because the last login may be for a provider that never had the
-    data.
-    """
-    return (
-        f"the service is stopped until {provider} has its data, which a commit marks as moved there; if you "
-        f"have not done so yet, {copy_instructions(spec, name)}; the service then starts automatically"
-    )
-
-
-def awaiting_stamp_message(provider: str | None, spec: AssignmentSpec, name: str) -> str:
-    """Return the message for data at `provider` that may be left over from an earlier use."""
-    if not spec.bring.get(name):
-        return (
-            f"the service is stopped because {provider} may still have outdated data from an earlier use; "
-            "replace it with the current data; after that, or to keep the old data, run: "
-            f"{spec.stamps[name].command}; the service then starts automatically"
-        )
-    return (
-        f"the service is stopped because the data at {provider} may be left from an earlier use or a "
-        f"rehearsal; if you copied it there and it is up to date: {spec.stamps[name].command}; otherwise "
-        f"{copy_instructions(spec, name)}; the service then starts automatically"
-    )
-
-
-def _stale_login_messages(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
-    """Return a stop message for each moved requirement whose login is still for the old provider.
-
-    The service must stop, because further writes there would be missing from the copy.
-    """
-    spec, found = declaration.assignments[id_], {}
-    for name in sorted(spec.bring.keys() - spec.moving.keys()):
-        secret, given = declaration.secrets.get(f"{id_}.{name}"), values.secrets.get(f"{id_}.{name}")
-        if secret and given and given.by and renamed_id(given.by, declaration.renamed) != secret.by:
-            found[name] = awaiting_data_message(secret.by, spec, name)
-    return found
-
-
-def _move_instructions(declaration: Declaration, id_: str, name: str) -> str:
-    """Explain how to copy and confirm data that is at another provider or outside the mesh."""
-    spec = declaration.assignments[id_]
-    how, secret = copy_instructions(spec, name), declaration.secrets.get(f"{id_}.{name}")
-    if secret is not None and secret.by == spec.moving[name]:
-        return (
-            f"the service is stopped because its move from {secret.by} was reverted; if it never ran with "
-            f"the other provider, its data is still at {secret.by}, so confirm that: "
-            f"{assign_command(id_, f'--moved {name}')}; if it did, first {how}; then confirm in the same way"
-        )
-    is_provider = "@" in spec.moving[name]
-    back = (
-        (
-            "skip the copy if you are reverting a move that copied nothing; if that server is gone, restore "
-            "a backup instead of copying; "
-        )
-        if is_provider
-        else ""
-    )
-    return (
-        f"the service {'is stopped' if is_provider else 'has not started'}, and its data is at "
-        f"{spec.moving[name]}; {how}; then run in the mesh repository: "
-        f"{assign_command(id_, f'--moved {name}')}; {back}or, to start with no data: "
-        f"{assign_command(id_, f'--fresh {name}')}"
-    )
+    return FilledDeclaration(done, tuple(waiting), tuple(withheld))
 
 
 class Filler(Struct, frozen=True):

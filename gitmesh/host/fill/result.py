@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
+from gitmesh.core.data.marker import Marker
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, JobSpec
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.plan.compare import ContainerFingerprint
 from gitmesh.fsops import Owner

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gitmesh.core.model.data_copy import COPIED, HALF
+from gitmesh.core.data.copy_commands import COPIED, HALF
 from gitmesh.host.adapters.base import BackendDownError, RejectedError, ResourceGoneError
 from gitmesh.host.node.isolation import may_reach
 from gitmesh.trust.secret import Secret
@@ -21,7 +21,7 @@ class NoCheckError(Exception):
 
 
 class MissingStampError(Exception):
-    """The database lacks the expected copy stamp (`core.model.data_copy`)."""
+    """The database lacks the expected copy stamp (`core.data.copy_commands`)."""
 
 
 def authenticate(

@@ -13,8 +13,8 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.data.copy_commands import COPIED
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.data_copy import COPIED
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec, SecretSpec
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.frozen_text import format_provider_failure

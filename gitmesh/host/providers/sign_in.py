@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from gitmesh.core.data.copy_commands import copy_instructions
 from gitmesh.core.model.declaration import AssignmentSpec, CheckSpec, Declaration
 from gitmesh.core.model.dependencies import Dependency
-from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import Phase
-from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import (
     BackendDownError,
     BackendTimeoutError,
@@ -24,16 +23,8 @@ from gitmesh.host.fill.holes import (
     SecretValue,
     UnfilledHoleError,
     Values,
-    awaiting_data_message,
-    awaiting_stamp_message,
-    copy_instructions,
 )
-from gitmesh.host.fill.open_bundle import OpenedBundle
-from gitmesh.host.fill.result import FilledDeclaration, UnconfirmedStop, assign_command
-from gitmesh.host.node.expectations import is_stamped_here
-from gitmesh.host.node.outbox import last_confirms, load_outbox
-from gitmesh.host.providers.arrivals import copied_before, forget_ended_moves, note_arrival, why_outdated
-from gitmesh.host.providers.login_checks import MissingStampError, NoCheckError, authenticate
+from gitmesh.host.providers.login_checks import NoCheckError, authenticate
 from gitmesh.host.providers.provision import MAX_ERROR_LENGTH, ProvisionResult, confirms_value
 from gitmesh.trust.documents import Confirm
 
@@ -56,8 +47,8 @@ def sign_in_all(
         for name, check in spec.checks.items():
             value, last = values.secrets.get(check.secret), confirmed.get(check.secret)
             if value is not None and name in spec.moving and value.by not in (None, spec.moving[name]):
-                # Preserve any sign-in at the new provider; `_forgotten_move_messages` relies on it.
-                if _has_signed_in(last, value):
+                # Preserve any sign-in at the new provider; `admit_database` relies on it.
+                if has_signed_in(last, value):
                     _confirm_sign_in(provision_result, check.secret, value)
                 continue
             if value is None or id_ not in running:
@@ -68,11 +59,11 @@ def sign_in_all(
             moves = value.phase in (Phase.MOVE, Phase.BACK)
             if check.check == "none" and moves and id_ not in healthy:
                 continue
-            if _has_signed_in(last, value):
+            if has_signed_in(last, value):
                 _confirm_sign_in(provision_result, check.secret, value)
                 continue
             try:
-                _sign_in(filler, id_, check, value)
+                sign_in(filler, id_, check, value)
             except NoCheckError:
                 provision_result.not_run.append(
                     f"{id_}: skipped because this node cannot run it: check {check.check}"
@@ -98,85 +89,7 @@ def sign_in_all(
                 _confirm_sign_in(provision_result, check.secret, value)
 
 
-def hold_until_copied(
-    root: RootDir,
-    bundle: OpenedBundle,
-    filled: FilledDeclaration,
-    unstopped: Callable[[Collection[str]], UnconfirmedStop | None],
-) -> FilledDeclaration:
-    """Return `filled` with services stopped if their new provider lacks data marked as moved (G8).
-
-    The login predates the commit and proves nothing, so the node signs in to check before anything starts.
-    `unstopped` finds a former instance of the service that may still write to the old provider.
-    """
-    declaration, values, stopped = bundle.declaration, bundle.values, dict[str, dict[str, str]]()
-    vault, filler = bundle.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
-    for id_, why in filled.awaiting_data.items():
-        confirmed = last_confirms(load_outbox(root), node_of(id_), vault)
-        stopped[id_] = dict(why) | copied_before(root, declaration, id_, why)
-        stopped[id_] |= _forgotten_move_messages(declaration, values, confirmed, id_)
-    for id_, each in filled.assignments.items():
-        for name in sorted(each.spec.bring.keys() & each.spec.checks.keys()):
-            check = each.spec.checks[name]
-            value, by = values.secrets.get(check.secret), declaration.secrets[check.secret].by
-            last = last_confirms(load_outbox(root), node_of(id_), vault).get(check.secret)
-            if value is None or _has_signed_in(last, value):
-                continue
-            if problem := unstopped(each.spec.ran_as) or why_outdated(root, declaration, id_, name):
-                stopped.setdefault(id_, {})[name] = str(problem)
-                continue
-            stamp = each.spec.stamps[name].stamp if name in each.spec.stamps else None
-            if stamp is not None and is_stamped_here(root, f"{id_}.{name}", stamp):
-                stamp = None
-            try:
-                _sign_in(filler, id_, check, value, stamp)
-            except NoCheckError:
-                continue
-            except MissingStampError:
-                stopped.setdefault(id_, {})[name] = awaiting_stamp_message(by, each.spec, name)
-            except ResourceGoneError:
-                stopped.setdefault(id_, {})[name] = awaiting_data_message(by, each.spec, name)
-            except (
-                BackendDownError,
-                SessionLimitError,
-                BackendTimeoutError,
-                RejectedError,
-                UnfilledHoleError,
-            ) as error:
-                if isinstance(error, SessionLimitError) and stamp is None:
-                    continue  # the login was accepted, and there is no stamp to check
-                message = f"the service is stopped until the node can verify that {by} has its data: {error}"
-                stopped.setdefault(id_, {})[name] = message
-            else:
-                note_arrival(root, declaration, id_, name)
-    forget_ended_moves(root, declaration)
-    ready = {id_: each for id_, each in filled.assignments.items() if id_ not in stopped}
-    return replace(filled, assignments=ready, awaiting_data={**filled.awaiting_data, **stopped})
-
-
-def _forgotten_move_messages(
-    declaration: Declaration, values: Values, confirmed: Mapping[str, Confirm], id_: str
-) -> dict[str, str]:
-    """Return a warning for each moving requirement that has already used its new provider.
-
-    The record has lost that move, so the usual copy instructions would overwrite current data.
-    """
-    spec, found = declaration.assignments[id_], {}
-    for name in sorted(spec.moving.keys() & spec.checks.keys()):
-        secret = spec.checks[name].secret
-        value, last, by = values.secrets.get(secret), confirmed.get(secret), declaration.secrets[secret].by
-        if value is None or value.by != by or by == spec.moving[name]:
-            continue
-        if _has_signed_in(last, value):
-            found[name] = (
-                f"the service is stopped because the mesh records its data at {spec.moving[name]}, but it "
-                f"has already used {by}; copy nothing. If the git host was restored from before that move, "
-                f"confirm the move again: {assign_command(id_, f'--moved {name}')}"
-            )
-    return found
-
-
-def _has_signed_in(last: Confirm | None, value: SecretValue) -> bool:
+def has_signed_in(last: Confirm | None, value: SecretValue) -> bool:
     """Return whether `last` confirms a successful sign-in with exactly this value."""
     return last is not None and bool(last.authenticated) and confirms_value(last, value)
 
@@ -191,9 +104,8 @@ def _missing_resource_hint(spec: AssignmentSpec, name: str) -> str:
     return "`gitmesh status` shows when the data went missing"
 
 
-def _sign_in(
-    filler: Filler, id_: str, check: CheckSpec, value: SecretValue, stamp: str | None = None
-) -> None:
+def sign_in(filler: Filler, id_: str, check: CheckSpec, value: SecretValue, stamp: str | None = None) -> None:
+    """Sign in with `value`, raising the errors of `authenticate`."""
     declaration, fields = filler.declaration, {}
     for name, text in check.fields.items():
         filled = filler.fill_text(id_, text)

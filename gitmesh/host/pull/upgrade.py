@@ -16,27 +16,21 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.marker import AwaitedContent
 from gitmesh.core.model import codec
 from gitmesh.core.model.database_images import POSTGRESQL
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import compare_versions, version_in
-from gitmesh.core.model.marker import AwaitedContent
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.fsops import RootDir, exclusive_lock
-from gitmesh.host.apply.copy_hints import UPGRADE_PAGE
-from gitmesh.host.apply.marked_folder import is_awaited
 from gitmesh.host.apply.placement import Placement, place_files
+from gitmesh.host.data.copy_hints import UPGRADE_PAGE
+from gitmesh.host.data.observe import is_awaited
+from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.result import FilledAssignment, assign_command
-from gitmesh.host.node.expectations import (
-    MARKER,
-    NEXT_PLACE,
-    expected_in,
-    folder_of,
-    holds_anything,
-    marker_in,
-)
 from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation
+from gitmesh.host.node.markers import MARKER, NEXT_PLACE, folder_of, holds_anything, marker_in
 from gitmesh.host.node.pause import active_pause, paused_assignments
 from gitmesh.host.node.programs import ContainerError, podman, run, stop_container, systemctl, unit_state
 from gitmesh.host.node.state import APPLIED, AppliedAssignment

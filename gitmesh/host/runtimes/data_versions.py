@@ -28,7 +28,8 @@ from gitmesh.core.model.image_versions import can_read_data, version_in
 from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDirectory, assign_command
-from gitmesh.host.node.expectations import has_marker, holds_anything, is_same_folder, marker_in
+from gitmesh.host.node.disks import is_same_folder
+from gitmesh.host.node.markers import has_marker, holds_anything, marker_in
 from gitmesh.host.node.programs import ContainerError
 
 _MAX_VERSION_FILE_BYTES = 1024

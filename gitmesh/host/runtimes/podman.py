@@ -32,8 +32,8 @@ from gitmesh.core.model.schedule import job_timeout, zone_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
-from gitmesh.host.node.expectations import expectations
 from gitmesh.host.node.installation import known_origin
+from gitmesh.host.node.markers import expectations
 from gitmesh.host.node.port_probe import Address, PortProbe, Reply, probe_ports
 from gitmesh.host.node.programs import (
     ContainerError,

@@ -1,6 +1,6 @@
 """A shell script that checks directory markers before systemd starts a service. Pure.
 
-It works without gitmesh; see `core.model.marker` and `host.node.expectations`. A refused service is retried
+It works without gitmesh; see `core.data.marker` and `host.node.markers`. A refused service is retried
 every few seconds, so it starts automatically once its disk is back.
 """
 
@@ -17,8 +17,8 @@ from gitmesh.core.model.frozen_text import (
     GUARD_MISSING,
     GUARD_RESTORING,
 )
-from gitmesh.host.node.expectations import MARKER, NEXT_PLACE, QUIET
 from gitmesh.host.node.home import HOME
+from gitmesh.host.node.markers import MARKER, NEXT_PLACE, QUIET
 from gitmesh.host.runtimes.unit_text import quote_command
 
 SCRIPT = f"{HOME}/may-start"

@@ -18,8 +18,8 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
-from gitmesh.host.node.expectations import Expectation
 from gitmesh.host.node.man_page import DOCUMENTATION
+from gitmesh.host.node.markers import Expectation
 from gitmesh.host.runtimes.base import job_unit_name
 from gitmesh.host.runtimes.init_job_rerun import rerun_init_job_lines
 from gitmesh.host.runtimes.run_options import VOLUME_PREFIX, PodmanOptions, build_run_options

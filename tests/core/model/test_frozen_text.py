@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
+from gitmesh.core.data.command_guard import GUARDED, guarded_by
 from gitmesh.core.model import frozen_text as text
 from gitmesh.core.model.condition import pull_failure
-from gitmesh.core.model.guarded_command import GUARDED, guarded_by
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
 DATA_LOST = (

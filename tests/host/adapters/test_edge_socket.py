@@ -15,7 +15,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Backend, BackendDownError, RejectedError
 from gitmesh.host.adapters.edge import CaddyEdge
 from gitmesh.host.node.consumers import ServedConsumers
-from gitmesh.host.node.expectations import holds_anything
+from gitmesh.host.node.markers import holds_anything
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.provision import PreviousProvision, provide
 from gitmesh.host.providers.served_consumers import with_new_consumers

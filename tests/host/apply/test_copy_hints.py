@@ -9,20 +9,24 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.model.guarded_command import GUARDED
-from gitmesh.core.model.marker import Marker
+from gitmesh.core.data.admission import admit
+from gitmesh.core.data.admission_types import Start
+from gitmesh.core.data.command_guard import GUARDED
+from gitmesh.core.data.marker import Marker
+from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.copy_hints import (
+from gitmesh.host.data.copy_hints import (
     copies_aside,
     copy_hint,
-    is_foreign,
     move_hint,
     rsync,
     with_earlier_places,
 )
-from gitmesh.host.fill.result import FilledDirectory
-from gitmesh.host.node.expectations import MARKER, marker_blob
+from gitmesh.host.data.observe import DirectoryObserver
+from gitmesh.host.fill.result import FilledAssignment, FilledDirectory
+from gitmesh.host.node.markers import MARKER, marker_blob
+from gitmesh.host.node.state import ManagedDirectory
 from tests.real import require
 
 pytestmark = pytest.mark.rule("G8")
@@ -76,14 +80,21 @@ def test_hint_never_moves_system_or_foreign_directories_aside(tmp_path):
 
 
 def test_foreign_content_is_detected(tmp_path):
+    def is_ignored(source, own=OWN, applied=False):
+        directory = FilledDirectory("/data", None, None, (), DataOrigin("athens", source), own)
+        filled = FilledAssignment("app@athens", AssignmentSpec(own.as_), {"data": directory}, {}, {}, "")
+        observer = DirectoryObserver(root, filled, lambda _: False, 0, starts_containers=False)
+        before = {"data": ManagedDirectory(source, (0, 0), 0o755)} if applied else {}
+        return isinstance(admit(*observer.observe("data", before)), Start)
+
     with RootDir(tmp_path) as root:
         root.write("/home/ada/notes", b"")
-        assert is_foreign(root, "/home", OWN, None)
-        assert not is_foreign(root, "/home", OWN, "/home")
-        assert not is_foreign(root, "/home/ada", OWN, None)
+        assert is_ignored("/home")
+        assert not is_ignored("/home", applied=True)
+        assert not is_ignored("/home/ada")
         root.write(f"/home/{MARKER}", marker_blob(OWN))
-        assert not is_foreign(root, "/home", OWN, None)
-        assert is_foreign(root, "/home", Marker(OWN.mesh, OWN.as_, "config"), "/home")
+        assert not is_ignored("/home")
+        assert is_ignored("/home", Marker(OWN.mesh, OWN.as_, "config"), applied=True)
 
 
 @pytest.mark.real

@@ -7,8 +7,8 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.declaration import DirectorySpec, MountSpec
-from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.state import StateStore

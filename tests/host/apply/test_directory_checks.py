@@ -12,12 +12,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.data.marker import Marker
 from gitmesh.core.model.declaration import Declaration, DirectorySpec, MountSpec
-from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin, Orphan
 from gitmesh.host.apply.purge import purge
+from gitmesh.host.data.manual_copy import interrupted_restore_path
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.node.expectations import MARKER, interrupted_restore_path, marker_blob, marker_in
+from gitmesh.host.node.markers import MARKER, marker_blob, marker_in
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes import start_guard
 from tests.host.apply.test_rollback import HealthRuntime, RollbackNode

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.declaration import (
     AssignmentSpec,
     ContainerSpec,
@@ -21,10 +22,9 @@ from gitmesh.core.model.declaration import (
     DirectorySpec,
     MountSpec,
 )
-from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.record import Arrival, DataOrigin
 from gitmesh.host.fill.holes import Values, fill
-from gitmesh.host.node.expectations import MARKER, folder_of, marker_blob
+from gitmesh.host.node.markers import MARKER, folder_of, marker_blob
 from gitmesh.host.node.programs import run
 from gitmesh.host.pull import upgrade
 from gitmesh.host.runtimes import start_guard

@@ -12,12 +12,13 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer
-from gitmesh.core.model.marker import FreshStart, Marker
+from gitmesh.core.data.marker import FreshStart, Marker
 from gitmesh.core.model.record import Orphan
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply import purge as purging
 from gitmesh.host.apply.purge import PurgeResult, purge
-from gitmesh.host.node.expectations import MARKER, expect, folder_of, marker_blob
+from gitmesh.host.data.store import expect
+from gitmesh.host.node.markers import MARKER, folder_of, marker_blob
 from gitmesh.host.node.state import AppliedAssignment, AppliedState, ManagedDirectory
 from tests.host.sample_declaration import DECLARATION
 from tests.real import require

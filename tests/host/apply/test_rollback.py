@@ -13,6 +13,7 @@ from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, JobSpec
 from gitmesh.core.model.health import AssignmentHealth, Health, HealthState
 from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back, forget_failures
+from gitmesh.host.data.provider_moves import stop_moving_consumers
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.state import StateStore
@@ -67,7 +68,7 @@ class RollbackNode(Node):
         def earlier(bundle: str, id_: str) -> FilledAssignment | None:
             return fill(self.declared[bundle], values).assignments.get(id_)
 
-        filled = fill(declaration, values)
+        filled = stop_moving_consumers(declaration, values, fill(declaration, values))
         name, clock = f"{seq}-x", lambda: now + took
         return apply_or_roll_back(
             self.root, self.runtime, filled, earlier, now=now, bundle=name, on_hold=held, clock=clock

@@ -18,7 +18,7 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.data_copy import copy_commands, import_command, stamp_of
+from gitmesh.core.data.copy_commands import copy_commands, import_command, stamp_of
 from gitmesh.core.model.declaration import (
     AssignmentSpec,
     CheckSpec,
@@ -37,6 +37,7 @@ from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.data import provider_moves
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.providers import sign_in
 from gitmesh.host.providers.login_checks import MissingStampError, authenticate
@@ -116,9 +117,9 @@ def test_missing_database_after_moved_shows_copy_command(monkeypatch: pytest.Mon
 @pytest.mark.rule("G8")
 def test_reverted_move_message_covers_both_locations() -> None:
     own = str(DECLARATION.secrets[DATABASE].by)
-    message = fill(with_assignment(MOVING, APP, moving={"database": own}), VALUES).awaiting_data[APP][
-        "database"
-    ]
+    reverted = with_assignment(MOVING, APP, moving={"database": own})
+    filled = provider_moves.stop_moving_consumers(reverted, VALUES, fill(reverted, VALUES))
+    message = filled.awaiting_data[APP]["database"]
     assert (
         f"its data is still at {own}, so confirm that: gitmesh assign app athens --moved database" in message
     )
@@ -519,15 +520,18 @@ def test_return_to_unstamped_server_needs_local_confirmation(
         DECLARATION, APP, bring={"database": ""}, checks=checks, stamps={"database": stamp}
     )
     bundle = MagicMock(declaration=declared, values=VALUES)
-    monkeypatch.setattr(sign_in, "last_confirms", lambda *_: {})
+    monkeypatch.setattr(provider_moves, "last_confirms", lambda *_: {})
     monkeypatch.setattr("gitmesh.host.providers.login_checks._check_redis_login", lambda *_: None)
     with RootDir(tmp_path) as root:
         for word in (earlier, stamp):
-            held = sign_in.hold_until_copied(root, bundle, fill(declared, VALUES), lambda _: None)
+            held = provider_moves.hold_until_copied(root, bundle, fill(declared, VALUES), lambda _: None)
             assert "earlier use" in held.awaiting_data[APP]["database"]
             assert stamp.command in held.awaiting_data[APP]["database"]
             there = word.command.removeprefix("ssh root@athens").replace("/var/", f"{tmp_path}/var/")
             subprocess.run(f"sh -c {there}", shell=True, check=True)
         assert (
-            APP in sign_in.hold_until_copied(root, bundle, fill(declared, VALUES), lambda _: None).assignments
+            APP
+            in provider_moves.hold_until_copied(
+                root, bundle, fill(declared, VALUES), lambda _: None
+            ).assignments
         )

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from gitmesh.core.model.data_copy import _stop, import_command
+from gitmesh.core.data.copy_commands import _stop, import_command
 from gitmesh.core.model.mesh import SourceDatabase
 from tests.host.adapter_benches import consumer, credential
 from tests.host.restore.test_database_copy import (

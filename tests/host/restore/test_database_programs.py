@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.demo_postgres import PostgresServer, find_postgres
-from gitmesh.core.model.data_copy import WHOLE_MARIADB
+from gitmesh.core.data.copy_commands import WHOLE_MARIADB
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import BackendTimeoutError, RejectedError
 from gitmesh.host.runtimes import postgres_upgrade

@@ -16,7 +16,7 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.data_copy import HALF, WHOLE_MARIADB, copy_commands
+from gitmesh.core.data.copy_commands import HALF, WHOLE_MARIADB, copy_commands
 from gitmesh.core.model.declaration import ConsumerSpec, DirectorySpec, MountSpec
 from gitmesh.host.adapters.base import Backend, Consumer, Credential, RejectedError, ResourceGoneError
 from gitmesh.host.adapters.mariadb import MariaDB

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from gitmesh.core.data.marker import Marker
 from gitmesh.core.model.declaration import (
     AssignmentSpec,
     ContainerSpec,
@@ -16,12 +17,11 @@ from gitmesh.core.model.declaration import (
     JobSpec,
     MountSpec,
 )
-from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.older_data import with_older_data
+from gitmesh.host.data.manual_copy import with_older_data
 from gitmesh.host.fill.holes import Values, fill
-from gitmesh.host.node.expectations import marker_blob
+from gitmesh.host.node.markers import marker_blob
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLIED, AppliedAssignment, ManagedDirectory
 from gitmesh.host.runtimes.data_versions import check_data_versions

@@ -14,7 +14,7 @@ from typing import IO
 
 from msgspec import Struct
 
-from gitmesh.core.model.data_copy import DatabaseServer, server_of
+from gitmesh.core.data.copy_commands import DatabaseServer, server_of
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 
 STAGING_SUFFIX = "_being_brought_over"

@@ -17,7 +17,7 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.data_copy import HALF, WHOLE_MARIADB, DatabaseServer
+from gitmesh.core.data.copy_commands import HALF, WHOLE_MARIADB, DatabaseServer
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,

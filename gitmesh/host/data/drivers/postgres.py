@@ -13,7 +13,7 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.data_copy import DatabaseServer
+from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.host.adapters.postgres_ownership import MISOWNED_OBJECTS, alter_owner_statement
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (

@@ -10,9 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.host.apply.earlier_bundles import EarlierBundles
-from gitmesh.host.apply.incoming_moves import hold_until_arrived
 from gitmesh.host.apply.key_checks import withhold_mismatched_keys
-from gitmesh.host.apply.older_data import with_older_data
+from gitmesh.host.data.manual_copy import with_older_data
+from gitmesh.host.data.observe import with_former_writers
+from gitmesh.host.data.provider_moves import hold_until_copied, stop_moving_consumers
 from gitmesh.host.fill import holes
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration, WithheldValue
@@ -33,11 +34,12 @@ def admit(node: LocalNode, filled: FillResult) -> AdmitResult:
     """Hold back each service that has the wrong key, violates the node's policy or awaits its data."""
     reports = PeerReports(node.cache, node.installed, filled.bundle.verified, ())
     bundle, withheld = withhold_mismatched_keys(node.state, filled.bundle, reports)
-    declaration = filled.declaration
+    declaration = stop_moving_consumers(bundle.declaration, bundle.values, filled.declaration)
     if withheld or node.policy.vetoed(bundle.declaration):
         # Filling again guarantees that no file still contains a withheld key.
         declaration = fill_allowed(node, bundle)
-    declaration = hold_until_arrived(node.root, bundle, declaration, reports)
+    declaration = hold_until_copied(node.root, bundle, declaration, reports.first_unconfirmed_stop)
+    declaration = with_former_writers(node.root, declaration, reports.first_unconfirmed_stop)
     declaration = with_older_data(node.root, declaration, node.state.applied().assignments)
     return AdmitResult(bundle, _mark_withheld(declaration, withheld))
 
@@ -53,7 +55,8 @@ def fill_allowed(node: LocalNode, bundle: OpenedBundle) -> FilledDeclaration:
     """Fill the assignments that the node's policy allows, and list the others as withheld."""
     vetoed = node.policy.vetoed(bundle.declaration)
     allowed = {id_: spec for id_, spec in bundle.declaration.assignments.items() if id_ not in vetoed}
-    filled = holes.fill(replace(bundle.declaration, assignments=allowed), bundle.values)
+    declaration = replace(bundle.declaration, assignments=allowed)
+    filled = stop_moving_consumers(declaration, bundle.values, holes.fill(declaration, bundle.values))
     refused = [WithheldValue(id_, "this node", f"/{POLICY_FILE}", why) for id_, why in vetoed.items()]
     return replace(filled, withheld=(*filled.withheld, *refused))
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import AssignmentSpec, DirectorySpec, JobSpec, MountSpec, qualify_image
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.node.expectations import expectations
+from gitmesh.host.node.markers import expectations
 from gitmesh.host.runtimes.job_units import job_files
 from gitmesh.host.runtimes.units import MeshOwner, assignment_units, render_quadlet, render_service
 from tests.host.runtimes.booted.full_declaration import (
