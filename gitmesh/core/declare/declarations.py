@@ -11,11 +11,12 @@ from collections.abc import Collection, Iterable, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.contract.values import narrow
+from gitmesh.core.data.command_guard import guarded_by
+from gitmesh.core.data.copy_commands import COPIED, copy_commands, import_command, stamp_of
 from gitmesh.core.data.orphans import moved_to
 from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
-from gitmesh.core.model.data_copy import COPIED, copy_commands, import_command, stamp_of
 from gitmesh.core.model.declaration import (
     AccountSpec,
     AccountsSpec,
@@ -39,7 +40,6 @@ from gitmesh.core.model.declaration import (
     holes,
 )
 from gitmesh.core.model.format_versions import V0_2, V0_3, can_read
-from gitmesh.core.model.guarded_command import guarded_by
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Set
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.data.marker import marker_of
 from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
@@ -20,7 +21,6 @@ from gitmesh.core.model.declaration import (
 from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
-from gitmesh.core.model.marker import marker_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record

@@ -6,9 +6,9 @@ from gitmesh import __version__
 from gitmesh.core.model import codec
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node import wireguard
-from gitmesh.host.node.expectations import MARKER, can_have_marker
 from gitmesh.host.node.fingerprints import WatchedFiles
 from gitmesh.host.node.home import ETC, HOME, DamagedStateError
+from gitmesh.host.node.markers import MARKER, can_have_marker
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.node.runtime_table import detect_runtime
 from gitmesh.host.providers.git_access import grants_accounts

@@ -18,9 +18,9 @@ from gitmesh.core.model.paths import contains_any_path
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER
-from gitmesh.host.node.expectations import CONTENT
 from gitmesh.host.node.home import ETC, HOME, DamagedStateError
 from gitmesh.host.node.man_page import PAGE
+from gitmesh.host.node.markers import CONTENT
 from gitmesh.host.node.programs import has_systemd, run, systemctl
 from gitmesh.host.node.runtime_table import has_podman
 from gitmesh.host.node.settings import read_settings

@@ -13,9 +13,9 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.host.data.store import expect, unknown_directories
 from gitmesh.host.fill.open_bundle import OpenedBundle, open_bundle
 from gitmesh.host.node import clock
-from gitmesh.host.node.expectations import expect, unknown_directories
 from gitmesh.host.node.outbox import load_outbox, reported_names
 from gitmesh.host.node.pause import active_pause
 from gitmesh.host.node.state import KnownKey
