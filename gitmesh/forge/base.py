@@ -151,6 +151,9 @@ class Forge(ABC):
         """Return the page on which a user can open a pull request."""
         return f"{self.url}/compare/main...{branch}"
 
+    def comments(self, number: int) -> list[Any]:
+        return self.read_all(f"/issues/{number}/comments")
+
     def upsert_comment(self, number: int, marker: str, text: str) -> None:
         """Post `text` below `marker`, or update the comment with that marker by the token's user."""
         try:
@@ -159,12 +162,12 @@ class Forge(ABC):
             if error.problem is not ForgeProblem.FORBIDDEN:
                 raise
             author = self.job_user
-        comments, body = f"/issues/{number}/comments", {"body": f"{marker}\n{text}"}
-        for each in self.read_all(comments):
+        body = {"body": f"{marker}\n{text}"}
+        for each in self.comments(number):
             if each["body"].startswith(marker) and (each["user"] or {}).get("login") == author:
                 self.call("PATCH", f"/issues/comments/{each['id']}", body)
                 return
-        self.call("POST", comments, body)
+        self.call("POST", f"/issues/{number}/comments", body)
 
     def set_status(self, commit: str, context: str, state: CommitState, description: str) -> None:
         body = {"context": context, "state": state, "description": description[:STATUS_LENGTH]}

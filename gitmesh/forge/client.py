@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+import ssl
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Mapping
 from email.message import Message
 from enum import Enum, auto
+from functools import cached_property
 from http.client import HTTPException
 from itertools import count
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from gitmesh.repo.git.run import RepoError
+from gitmesh.repo.git.run import RepoError, query_git
 
 _TIMEOUT_SECONDS = 30
 _MAX_RETRY_DELAY_SECONDS = 10
@@ -60,7 +64,6 @@ class ApiClient:
         self._token = token
         self._token_hint = token_hint
         self._page_size_key = page_size_key
-        self._opener = urllib.request.build_opener(_RejectRedirects)
 
     def request(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
         """Return the decoded response, or None if it is empty. Raises ForgeError."""
@@ -132,8 +135,23 @@ class ApiClient:
                 return response.status, response.headers, response.read(_MAX_RESPONSE_BYTES)
         except (OSError, HTTPException, UnicodeError) as error:
             cause = self._printable(str(getattr(error, "reason", error)))
-            fix = "check the URL and the network; for a private certificate authority, set SSL_CERT_FILE"
+            fix = (
+                "check the URL and the network; for a private certificate authority, set git's http.sslCAInfo"
+            )
             raise ForgeError(ForgeProblem.UNAVAILABLE, f"cannot reach {self.url}: {cause}\n{fix}") from None
+
+    @cached_property
+    def _opener(self) -> urllib.request.OpenerDirector:
+        """Return an opener with the proxy and certificate authority that git uses for this server."""
+        listed = query_git(Path("/"), "config", "--null", "--get-urlmatch", "http", self.url).stdout
+        settings = dict(each.partition("\n")[::2] for each in os.fsdecode(listed).split("\0"))
+        handlers: list[urllib.request.BaseHandler] = [_RejectRedirects()]
+        if (proxy := settings.get("http.proxy")) is not None:
+            handlers.append(urllib.request.ProxyHandler({"http": proxy, "https": proxy} if proxy else {}))
+        if authority := os.environ.get("GIT_SSL_CAINFO") or settings.get("http.sslcainfo"):
+            context = ssl.create_default_context(cafile=Path(authority).expanduser())
+            handlers.append(urllib.request.HTTPSHandler(context=context))
+        return urllib.request.build_opener(*handlers)
 
     def _diagnose(self, status: int, delay: int | None) -> tuple[ForgeProblem, str, str]:
         """Return the problem, its summary and its fix."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from gitmesh.forge.base import Forge
@@ -30,11 +31,15 @@ _PROBES = {
 def normalise_url(url: str) -> str:
     """Return a repository's web URL without a trailing slash or `.git`. Raises ForgeError."""
     url = url.rstrip("/").removesuffix(".git")
-    if not re.fullmatch(_WEB_URL, url):
-        # The URL is not quoted, because it may contain a token.
-        message = "expected a repository's web URL without credentials, such as https://github.com/acme/mesh"
-        raise ForgeError(ForgeProblem.INVALID, message)
-    return url
+    with suppress(ValueError):  # an invalid port or IPv6 address
+        parts = urlsplit(url)
+        host = parts.netloc.lower()
+        is_subpage = is_github_cloud(host) and parts.path.count("/") > 2
+        if re.fullmatch(_WEB_URL, url) and parts.port != 0 and not is_subpage:
+            return f"{parts.scheme}://{host}{parts.path}"
+    # The URL is not quoted, because it may contain a token.
+    message = "expected a repository's web URL without credentials, such as https://github.com/acme/mesh"
+    raise ForgeError(ForgeProblem.INVALID, message)
 
 
 def detect_kind(url: str) -> str | None:

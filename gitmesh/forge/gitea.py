@@ -47,9 +47,10 @@ class Gitea(Forge):
     def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:
         # An empty merge allowlist stops pull requests into the branch.
         wanted = {"enable_push": True, "enable_merge_whitelist": True}
-        if keys_only:
-            wanted |= {"enable_push_whitelist": True, "push_whitelist_deploy_keys": True}
-        yield from self._plan_rule(branch, self._find_rule(branch), wanted)
+        rule = self._find_rule(branch)
+        if keys_only or not (rule.get("push_whitelist_usernames") or rule.get("push_whitelist_teams")):
+            wanted |= {"enable_push_whitelist": keys_only, "push_whitelist_deploy_keys": keys_only}
+        yield from self._plan_rule(branch, rule, wanted)
 
     def plan_readers(self, origin: Self) -> ForgePlan:
         users = {each["login"] for each in self.read_all("/collaborators")}
@@ -64,6 +65,9 @@ class Gitea(Forge):
                 # A team has the same permission on all of its repositories.
                 request = ("PUT", f"/teams/{team['name']}")
                 yield self.plan_call("reader", f"add the team {team['name']}", request, None)
+
+    def comments(self, number: int) -> list[Any]:
+        return list(self.read(f"/issues/{number}/comments"))  # not paginated
 
     def _find_rule(self, branch: str) -> Any:
         return next((each for each in self.read(_RULES) if each["rule_name"] == branch), {})

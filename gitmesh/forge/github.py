@@ -54,9 +54,8 @@ class GitHub(Forge):
     def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:
         # A bypass covers a whole ruleset, and the controller must not bypass the history rules.
         yield from self._plan_ruleset(branch, "force pushes and deletion", _KEEP_HISTORY, [])
-        if keys_only:
-            rules = {"update": {"update_allows_fetch_and_merge": False}}
-            yield from self._plan_ruleset(branch, "pushes by users", rules, [_DEPLOY_KEYS])
+        rules = {"update": {"update_allows_fetch_and_merge": False}} if keys_only else {}
+        yield from self._plan_ruleset(branch, "pushes by users", rules, [_DEPLOY_KEYS])
 
     def plan_readers(self, origin: Self) -> ForgePlan:
         is_organisation = self.api.request("GET", f"/users/{self.owner}")["type"] == "Organization"
@@ -78,6 +77,7 @@ class GitHub(Forge):
     def _plan_ruleset(
         self, branch: str, threat: str, rules: Mapping[str, Any], bypass: list[Any]
     ) -> ForgePlan:
+        """Plan to create or correct a ruleset, or to delete it if there are no `rules`."""
         name, subject = f"gitmesh: {branch}: no {threat}", f"{branch} against {threat}"
         try:
             listed = self.read_all("/rulesets", includes_parents="false")
@@ -85,9 +85,14 @@ class GitHub(Forge):
             # Only the text distinguishes a free plan from a missing permission. Old servers have no rulesets.
             if "Upgrade to GitHub" not in error.reason and error.problem is not ForgeProblem.NOT_FOUND:
                 raise
-            yield self.lacks("protection", f"this GitHub plan or version cannot protect {subject}")
+            if rules:
+                yield self.lacks("protection", f"this GitHub plan or version cannot protect {subject}")
             return
         path = next((f"/rulesets/{each['id']}" for each in listed if each["name"] == name), None)
+        if not rules:
+            if path:
+                yield self.plan_call("protection", f"allow {threat} to {branch}", ("DELETE", path), None)
+            return
         observed = self.read(path) if path else {}
         wanted = {
             "name": name,

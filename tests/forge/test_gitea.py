@@ -6,15 +6,17 @@ import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from gitmesh.app.workspace.pull_requests import propose
 from gitmesh.forge.base import DeployKey, Forge
-from gitmesh.forge.client import ForgeError, ForgeProblem
+from gitmesh.forge.client import ApiClient, ForgeError, ForgeProblem
 from gitmesh.forge.connect import detect_kind, open_forge
 from gitmesh.forge.settings import plan_access, plan_keys, plan_protection, plan_repositories
 from tests.forge.actions_runner import ActionsRunner
+from tests.forge.api_description import violations
 from tests.forge.gitea_server import ADMIN, SETUP_SCOPES, GiteaServer, generate_key, running_gitea, wait_for
 from tests.forge.plans import apply, changes
 from tests.world import git
@@ -69,6 +71,8 @@ def test_drift_is_corrected_and_stricter_settings_are_kept(gitea: GiteaServer) -
     rule = origin.read("/branch_protections/main")
     assert [rule[key] for key in edits] == [False, 2, ["lint", CHECK], ""]
     assert not mailbox.read()["has_actions"]
+    for expected in (["protection"], []):
+        assert apply(plan_protection(origin, CHECK, "deploy", keys_only=False)) == expected
 
 
 def test_teammates_can_read_the_mailbox(gitea: GiteaServer) -> None:
@@ -176,3 +180,23 @@ def test_only_a_passing_pull_request_merges(
     assert [each["body"] for each in commenter.read("/issues/2/comments")] == ["<!-- plan -->\nsecond"]
     gitea.merge(origin.full_name, 2)
     assert [each.number for each in origin.pull_requests()] == [1]
+
+
+def test_forgejo_requests_match_its_description(gitea: GiteaServer, tmp_path: Path) -> None:
+    """Gitea answers the requests, because Forgejo is not packaged."""
+    origin = open_forge("forgejo", f"{gitea.url}/acme/forgejo", gitea.token)
+    mailbox = origin.sibling("forgejo-mailbox")
+    with patch.object(ApiClient, "_send", autospec=True, side_effect=ApiClient._send) as send:
+        apply(plan_repositories(origin, mailbox))
+        apply(plan_access(origin, mailbox))
+        apply(plan_keys(origin, [DeployKey("a", generate_key(tmp_path / "key"), False)]))
+        apply(plan_keys(origin, [], None))
+        clone = protected_clone(origin, tmp_path / "clone")
+        git(clone, "commit", "-qm", "Next", "--allow-empty")
+        git(clone, "push", "-q", "origin", "HEAD:topic")
+        origin.open_pull_request("topic", "Next")
+        [request] = origin.pull_requests()
+        origin.set_status(request.commit, "gitmesh", "success", "running")
+        for text in ("first", "second"):
+            origin.upsert_comment(request.number, "marker", text)
+    assert list(violations("forgejo", (each.args[1:] for each in send.call_args_list))) == []

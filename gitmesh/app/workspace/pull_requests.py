@@ -40,7 +40,8 @@ def prepare_proposal(folder: Path) -> None:
     clone = OperatorClone(folder)
     branch = clone.branch()
     changed = clone.git("diff", "--name-only", "HEAD", "--").splitlines()
-    if paths := sorted(open_tree(folder).files.keys() & {*changed, *unadded_files(folder)}):
+    mesh_files = {*open_tree(folder).files, *open_tree(folder, "HEAD").files}
+    if paths := sorted(mesh_files & {*changed, *unadded_files(folder)}):
         raise CommandError(
             f"--pr cannot be used while mesh files have uncommitted changes: {', '.join(paths)}\n"
             "stash them, or commit them on a branch to include them in the pull request"
@@ -94,5 +95,5 @@ def _move_to_new_branch(clone: OperatorClone, title: str) -> str:
     if not git_output(clone.folder, "branch", "--list", branch):
         published = git_output(clone.folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}")
         clone.git("branch", "--no-track", branch, published or "HEAD")
-    clone.git("reset", "--quiet", "--keep", base)
+    clone.git("checkout", "--quiet", "-B", "main", base)  # unlike a reset, this keeps staged changes
     return branch

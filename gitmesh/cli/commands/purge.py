@@ -13,6 +13,7 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.ids import orphan_order
@@ -25,6 +26,7 @@ from gitmesh.core.model.record import Orphan, Record
     "--done", is_flag=True, help="Remove the purge requests once `gitmesh status` reports the data as purged."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@pr_option
 @repo_option
 @format_option
 def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, form: str) -> None:

@@ -1,0 +1,106 @@
+"""`--pr` on editing commands, with a bare repository as origin and a mock API."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.mesh_forge import self_hosting_warning
+from gitmesh.cli.main import cli
+from gitmesh.forge.connect import open_forge
+from tests.cli.small_mesh import FILES, commit, git, write_mesh
+from tests.forge.mock_forges import TOKEN, MockForge, running_mock
+
+SET = "set gitea@athens workers 4"
+ASSIGNMENT = "assignments/athens/gitea.yaml"
+
+
+def settings_for(mock: MockForge) -> str:
+    return f"{FILES['mesh.yaml']}forge: {{kind: github, url: '{mock.url}/acme/mesh'}}\n"
+
+
+@pytest.fixture
+def clone(mock: MockForge, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: TOKEN)
+    open_forge("github", f"{mock.url}/acme/mesh").create()
+    commit(write_mesh(tmp_path / "seed", mesh=settings_for(mock)))
+    git(tmp_path, "clone", "-q", "--bare", "seed", "origin")
+    git(tmp_path, "clone", "-q", "origin", "clone")
+    return tmp_path / "clone"
+
+
+def run_with_pr(clone: Path, command: str, code: int = 0) -> Any:
+    done = CliRunner().invoke(cli, [*command.split(), "--pr", "--format=json", f"--repo={clone}"])
+    assert done.exit_code == code, (done.output, done.exception)
+    return json.loads(done.stdout).get("pull_request")
+
+
+@pytest.mark.parametrize(
+    "command", [SET, "unassign gitea athens", "move gitea@athens delphi", "node rename athens corinth"]
+)
+def test_an_edit_becomes_one_pull_request_and_main_is_unchanged(
+    clone: Path, mock: MockForge, command: str
+) -> None:
+    (clone / "staged.txt").touch()
+    git(clone, "add", "staged.txt")
+    proposal = run_with_pr(clone, command)
+    assert proposal["url"] == f"{mock.url}/acme/mesh/pull/1"
+    assert run_with_pr(clone, command) == proposal
+    changed = git(
+        clone.with_name("origin"), "diff", "--name-only", "--no-renames", "main", proposal["branch"]
+    )
+    assert ASSIGNMENT in changed
+    assert "staged.txt" not in changed
+    assert git(clone, "status", "-sb") == "## main...origin/main\nA  staged.txt"
+
+
+def test_edits_on_a_branch_share_a_pull_request_on_the_forge_of_main(clone: Path) -> None:
+    git(clone, "switch", "-qc", "topic")
+    with running_mock("github") as other:
+        commit(write_mesh(clone, mesh=settings_for(other)))
+        first = run_with_pr(clone, SET)
+        assert run_with_pr(clone, "set gitea@athens title Code") == first
+    assert (first["branch"], first["problem"], other.requests) == ("topic", None, [])
+    assert git(clone, "status", "-sb") == "## topic...origin/topic"
+
+
+def test_other_work_is_never_published(clone: Path) -> None:
+    (clone / "assignments/delphi/caddy.yaml").unlink()
+    run_with_pr(clone, SET, code=1)
+    git(clone, "restore", ".")
+    (clone / "nodes/corinth.yaml").write_text("address: 10.7.0.14\n")
+    run_with_pr(clone, SET, code=1)
+    commit(clone)
+    run_with_pr(clone, SET, code=1)
+    assert (clone / ASSIGNMENT).read_text() == FILES[ASSIGNMENT]
+
+
+def test_an_edit_without_effect_opens_nothing(clone: Path) -> None:
+    assert run_with_pr(clone, "set gitea@athens web.name git.example.org") is None
+
+
+def test_repeating_continues_after_a_failed_push_and_an_expired_token(
+    clone: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    git(clone, "config", "remote.origin.pushurl", str(clone / "missing"))
+    run_with_pr(clone, SET, code=1)
+    git(clone, "config", "--unset", "remote.origin.pushurl")
+    monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: "expired")
+    manual = run_with_pr(clone, SET)
+    assert manual["problem"]
+    assert manual["url"].endswith(f"/compare/main...{manual['branch']}")
+    monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: TOKEN)
+    assert run_with_pr(clone, SET)["problem"] is None
+
+
+def test_a_forge_inside_the_mesh_is_recognised(tmp_path: Path) -> None:
+    resolution, _ = open_mesh(write_mesh(tmp_path)).resolve()
+    port = resolution.ports["gitea@athens", "http"]
+    assert self_hosting_warning(resolution, "https://git.example.org/a/b")
+    assert self_hosting_warning(resolution, f"http://10.7.0.11:{port}/a/b")
+    assert not self_hosting_warning(resolution, "http://10.7.0.11/a/b")
