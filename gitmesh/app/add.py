@@ -140,7 +140,7 @@ def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddR
             ],
         )
     if own.unpushed():
-        if not own.push():
+        if not own.push(f"gitmesh add {own.module}"):
             return _pull_request_result(own, node, propose_commits(own, own.title(node)))
         listener.pushed(id_)
     return None

@@ -7,9 +7,8 @@ from collections.abc import Iterator, Mapping
 from gitmesh.app.ci.files import CiFiles
 from gitmesh.app.errors import CommandError
 from gitmesh.app.forge_setup.ssh_access import find_host_keys
-from gitmesh.app.workspace.add_commit import PROTECTED
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.app.workspace.operator_clone import PROTECTED, OperatorClone, format_git_output
 from gitmesh.app.workspace.pull_requests import Proposal, propose_commits
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.forge.base import Forge

@@ -132,7 +132,7 @@ def ssh_address(survey: Survey) -> tuple[str, str]:
 def find_obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstacle]:
     """Yield every problem that prevents setup. If `dns` is set, include a domain that resolves elsewhere."""
     yield from machine_obstacles(survey)
-    yield from _machine_conflicts(first, survey)
+    yield from machine_conflicts(survey)
     yield from _local_state_conflicts(first)
     yield from _remote_state_conflicts(first, survey)
     if shutil.which("git") is None and first.host != HERE:
@@ -147,7 +147,7 @@ def find_obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[O
         )
 
 
-def _machine_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
+def machine_conflicts(survey: Survey) -> Iterator[Obstacle]:
     """Yield obstacles for busy web ports, a conflicting git account or gitmesh, and missing SSH keys."""
     for port in _WEB_PORTS:
         if f"{port:04X}" in survey.all("listens") and not survey.one("root"):
@@ -167,11 +167,11 @@ def _machine_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obstacle
             f"{survey.one('gitmesh')}"
         )
         yield Obstacle(problem, f"on the machine: rm {PROGRAM}")
-    if first.host != HERE and not survey.one("key"):
+    if survey.host != HERE and not survey.one("key"):
         problem = (
             "the root user's authorized_keys has no key without options, so no key would get push access"
         )
-        yield Obstacle(problem, shlex.join(["ssh-copy-id", "-f", first.host]))
+        yield Obstacle(problem, shlex.join(["ssh-copy-id", "-f", survey.host]))
 
 
 def _local_state_conflicts(first: FirstMachine) -> Iterator[Obstacle]:

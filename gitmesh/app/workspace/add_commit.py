@@ -6,12 +6,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from gitmesh.app.errors import CommandError
-from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.frozen_text import ADD_COMMIT_PREFIX
-
-PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
-"""Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 
 
 class AddCommit(OperatorClone, frozen=True):
@@ -34,21 +30,6 @@ class AddCommit(OperatorClone, frozen=True):
                 if not self.git("rev-list", "-1", f"origin/{branch}..origin/main", "--", path):
                     found[node] = branch
         return found
-
-    def push(self) -> bool:
-        """Push main and return True, or return False if main is protected."""
-        done = self.run_git("push", "--quiet", "origin", "main")
-        if done.returncode == 0:
-            return True
-        if not PROTECTED.search(done.stderr):
-            raise CommandError(
-                "the push to origin failed:\n"
-                f"{format_git_output(done)}\n"
-                "the commit remains in this clone; to drop it, run `git reset --keep origin/main`\n"
-                "to retry after fixing the problem:",
-                f"gitmesh add {self.module}",
-            )
-        return False
 
     def unshown_password_marker(self, node: str) -> Path:
         """Return the path of a marker that exists from the commit until the first password is shown."""

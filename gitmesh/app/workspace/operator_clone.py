@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import os
+import re
 import subprocess
 from collections.abc import Collection
 from pathlib import Path
@@ -14,6 +15,9 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.repo.git.run import without_credentials
+
+PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
+"""Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 
 
 class OperatorClone(Struct, frozen=True):
@@ -65,6 +69,21 @@ class OperatorClone(Struct, frozen=True):
         message = f"--message={title}"
         failed = "the files were written, but `git commit` failed"
         self.git(*settings, "commit", "--quiet", "--only", message, "--", *paths, failed=failed)
+
+    def push(self, retry: str = "git push") -> bool:
+        """Push main and return True, or return False if main is protected."""
+        done = self.run_git("push", "--quiet", "origin", "main")
+        if done.returncode == 0:
+            return True
+        if not PROTECTED.search(done.stderr):
+            raise CommandError(
+                "the push to origin failed:\n"
+                f"{format_git_output(done)}\n"
+                "the commit remains in this clone; to drop it, run `git reset --keep origin/main`\n"
+                "to retry after fixing the problem:",
+                retry,
+            )
+        return False
 
     def git(self, *arguments: str, failed: str = "git failed", fix: str | None = None) -> str:
         done = self.run_git(*arguments)
