@@ -11,9 +11,8 @@ from typing import Any
 import click
 
 from gitmesh.cli.options import Command
+from gitmesh.cli.output.commit_hints import PROPOSING
 from gitmesh.cli.output.json_errors import report_errors_as
-
-_PROPOSING = "gitmesh.proposing"
 
 
 def pr_option(command: Command) -> Command:
@@ -25,22 +24,11 @@ def pr_option(command: Command) -> Command:
         if not pr:
             command(**options)
             return
-        click.get_current_context().meta[_PROPOSING] = True
+        click.get_current_context().meta[PROPOSING] = True
         with report_errors_as(options.get("form", "text")):
             _run_and_propose(command, options)
 
     return run
-
-
-def is_proposing() -> bool:
-    context = click.get_current_context(silent=True)
-    return context is not None and _PROPOSING in context.meta
-
-
-def print_commit_hint(text: str) -> None:
-    """Print advice about uncommitted files, unless --pr is about to commit them."""
-    if not is_proposing():
-        click.echo(text)
 
 
 def _run_and_propose(command: Command, options: dict[str, Any]) -> None:

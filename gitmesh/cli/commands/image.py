@@ -22,11 +22,12 @@ from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
-from gitmesh.cli.pr_option import pr_option, print_commit_hint
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, pin_image, update_image

@@ -41,11 +41,12 @@ from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.pr_option import is_proposing, pr_option, print_commit_hint
+from gitmesh.cli.pr_option import pr_option
 from gitmesh.report.safe import safe
 from gitmesh.trust.enrolment import LIMIT, enrolment_from_line
 from gitmesh.trust.enrolment import fingerprint as fingerprint_of

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import click
 
 from gitmesh.app.workspace.save_edits import MeshEdit, next_step, save_edit
+from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.refusals import refusals_text
-from gitmesh.cli.pr_option import is_proposing, print_commit_hint
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json

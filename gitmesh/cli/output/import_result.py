@@ -9,7 +9,7 @@ import click
 from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
 from gitmesh.app.nodes.access import with_route
 from gitmesh.app.workspace.save_edits import file_actions, next_step
-from gitmesh.cli.pr_option import print_commit_hint
+from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.composefile.common.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json

@@ -18,8 +18,8 @@ from gitmesh.app.keys.next_root import (
     signing_warnings,
     voided_signers,
 )
+from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.cli.output.edits import print_staged
-from gitmesh.cli.pr_option import print_commit_hint
 from gitmesh.report.wording import day_of
 from gitmesh.trust.document_bytes import payload_of
 from gitmesh.trust.documents import Root
