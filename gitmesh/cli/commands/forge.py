@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from gitmesh.cli.commands.forge_feedback import comment, token
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.report.safe import safe
@@ -15,7 +16,7 @@ from gitmesh.report.safe import safe
 _EXAMPLE = "Example: gitmesh forge setup https://github.com/acme/mesh"
 
 
-@click.group(epilog=_EXAMPLE)
+@click.group(commands=[token, comment], epilog=_EXAMPLE)
 def forge() -> None:
     """Set up pull requests on GitHub, GitLab or Gitea."""
 

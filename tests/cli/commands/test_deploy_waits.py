@@ -90,6 +90,15 @@ def test_wait_reports_all_published_stages(world: World, monkeypatch: pytest.Mon
     assert {"refs/gitmesh/node/sparta", "refs/gitmesh/fresh"} <= set(found["pushed"])
 
 
+def test_wait_that_ends_during_a_rollout_annotates_the_job(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(controller, "_RETRY_SECONDS", 61)
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    code, output = deploy(world, "--wait", "1")
+    assert (code, "\n::warning::" in output) == (0, True), output
+
+
 @pytest.mark.rule("G16")
 def test_unreadable_reports_end_the_wait(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.edit("mesh.yaml", ["mailbox"], f"file://{world.folder}/elsewhere.git")
@@ -98,7 +107,7 @@ def test_unreadable_reports_end_the_wait(world: World, monkeypatch: pytest.Monke
     with_clock(monkeypatch, waits.append)
     code, said = deploy(world, "--wait", "20")
     assert (code, len(waits)) == (1, 1), "it had to look once"
-    assert said.startswith(f"deploy 2: published for athens, sparta\n{HELD}")
+    assert said.startswith(f"deploy 2: published for athens, delphi, sparta\n{HELD}")
     why = f"error: the next step needs the node reports, which cannot be read: file://{world.folder}"
     assert why in said and "\n  try: git ls-remote file://" in said
 
