@@ -22,19 +22,20 @@ NeededKeys = Mapping[tuple[str, KeyRole], str | None]
 
 
 def needed_keys(resolution: Resolution, reports: Mapping[str, Report]) -> NeededKeys:
-    """Return the keys of unrevoked nodes, from their verified `reports` or else their enrolment."""
-    needed = {}
+    """Return the keys of unrevoked nodes, from their files or else their verified `reports`."""
+    needed: dict[tuple[str, KeyRole], str | None] = {}
     for name, node in sorted(resolution.mesh.nodes.items()):
         if node.keys is not None and node.state != "revoked":
             reported = reports[name].remotes if name in reports else None
-            known = {**_enrolled_keys(node), **(reported.keys if reported else {})}
+            known = {**(reported.keys if reported else {}), **_enrolled_keys(node)}
             # The mesh assigns the roles, so a node cannot claim the controller's access.
             needed |= {(name, role): known.get(role) for role in build_remotes_spec(resolution, name).keys}
     return needed
 
 
-def _enrolled_keys(node: Node) -> Mapping[str, str | None]:
-    return {} if node.keys is None else {KeyRole.NODE: node.keys.git, **(node.keys.forge or {})}
+def _enrolled_keys(node: Node) -> Mapping[str, str]:
+    keys = node.keys
+    return {KeyRole.NODE: keys.git, **(keys.forge or {})} if keys and keys.git else {}
 
 
 def plan_deploy_keys(
