@@ -20,7 +20,7 @@ from gitmesh.app.workspace.add_commit import AddCommit
 from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.pull_requests import Proposal, ensure_pull_request, propose_commits
+from gitmesh.app.workspace.pull_requests import PushedBranch, ensure_pull_request, propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
@@ -49,7 +49,7 @@ class AddResult(Struct, frozen=True, kw_only=True):
     user: str | None = None
     secret: str | None = None
     password: str | None = None
-    pull_request: Proposal | None = None
+    pull_request: PushedBranch | None = None
     notes: Sequence[str] = ()
     next: Sequence[str] = ()
 
@@ -146,7 +146,7 @@ def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddR
     return None
 
 
-def _pull_request_result(own: AddCommit, node: str, proposal: Proposal) -> AddResult:
+def _pull_request_result(own: AddCommit, node: str, proposal: PushedBranch) -> AddResult:
     switch = "" if own.branch() == "main" else "git switch main && "
     return AddResult(
         result="awaits-merge",

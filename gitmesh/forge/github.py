@@ -28,7 +28,7 @@ def is_github_cloud(host: str) -> bool:
 class GitHub(Forge):
     kind = "github"
     token_page = "/settings/tokens"  # noqa: S105 - not a secret
-    scopes = "the scopes repo, workflow and read:org"
+    scopes = "the scopes repo and read:org (and write:public_key for --ssh-key)"
     job_user = "github-actions[bot]"
 
     @property

@@ -9,7 +9,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.forge_setup.ssh_access import find_host_keys
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.operator_clone import PROTECTED, OperatorClone, format_git_output
-from gitmesh.app.workspace.pull_requests import Proposal, propose_commits
+from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.forge.base import Forge
 from gitmesh.fsops import RootDir
@@ -56,7 +56,7 @@ def commit_changes(clone: OperatorClone, changes: Mapping[str, bytes | None]) ->
     clone.commit(COMMIT_TITLE, changes)
 
 
-def push_or_propose(clone: OperatorClone) -> Proposal | None:
+def push_or_propose(clone: OperatorClone) -> PushedBranch | None:
     """Push the setup commit, if there is one. If main is protected, return its pull request."""
     if not clone.unpushed():
         return None

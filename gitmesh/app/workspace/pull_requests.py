@@ -21,7 +21,7 @@ from gitmesh.repo.git.tree import open_tree, unadded_files
 _PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
 
 
-class Proposal(Struct, frozen=True):
+class PushedBranch(Struct, frozen=True):
     """A pushed branch. If `problem` prevented its pull request, `url` is the page that opens one."""
 
     branch: str
@@ -50,14 +50,14 @@ def prepare_proposal(folder: Path) -> None:
         clone.fast_forward()
 
 
-def propose(folder: Path, title: str, paths: Collection[str]) -> Proposal:
+def propose(folder: Path, title: str, paths: Collection[str]) -> PushedBranch:
     """Commit `paths` and open a pull request. Raises CommandError."""
     clone = OperatorClone(folder)
     clone.commit(title, paths)
     return propose_commits(clone, title)
 
 
-def propose_commits(clone: OperatorClone, title: str) -> Proposal:
+def propose_commits(clone: OperatorClone, title: str) -> PushedBranch:
     """Push the current branch and open its pull request. Unpushed commits of main move to a new branch."""
     current = clone.branch()
     branch = _move_to_new_branch(clone, title) if current == "main" else current
@@ -70,18 +70,18 @@ def propose_commits(clone: OperatorClone, title: str) -> Proposal:
     )
 
 
-def ensure_pull_request(folder: Path, branch: str, title: str, link: str | None = None) -> Proposal:
+def ensure_pull_request(folder: Path, branch: str, title: str, link: str | None = None) -> PushedBranch:
     """Find or open the pull request of a pushed branch. `link` is the page that the push suggested."""
     location = reviewed_forge(folder)
     if location is None:
-        return Proposal(branch, link, "mesh.yaml on origin's main has no `forge` key")
+        return PushedBranch(branch, link, "mesh.yaml on origin's main has no `forge` key")
     try:
         link = link or FORGES[location.kind](normalise_url(location.url), "").new_pull_request_url(branch)
         forge = open_forge(location.kind, location.url)
         existing = (each for each in forge.pull_requests() if each.branch == branch and not each.from_fork)
-        return Proposal(branch, (next(existing, None) or forge.open_pull_request(branch, title)).url)
+        return PushedBranch(branch, (next(existing, None) or forge.open_pull_request(branch, title)).url)
     except ForgeError as error:
-        return Proposal(branch, link, error.message)
+        return PushedBranch(branch, link, error.message)
 
 
 def _move_to_new_branch(clone: OperatorClone, title: str) -> str:
