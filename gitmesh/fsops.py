@@ -13,7 +13,7 @@ import fcntl
 import os
 import stat
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Self
@@ -61,6 +61,19 @@ def write(path: Path, content: bytes, mode: int = 0o644, owner: Owner | None = N
     """
     with _errors_with_path(path), _open_directory(path.parent) as directory:
         return _create_atomically(directory, path.name, content, mode=mode, owner=owner, full_path=str(path))
+
+
+def write_stream(path: Path, chunks: Iterable[bytes]) -> None:
+    """Write a private file of any size durably, replacing any link at `path`. This is not atomic."""
+    remove(path)
+    with _errors_with_path(path), _open_directory(path.parent) as directory:
+        with os.fdopen(_create_file(directory, path.name, str(path)), "wb") as file:
+            fault("write", str(path))
+            file.writelines(chunks)
+            file.flush()
+            fault("fsync", str(path))
+            os.fsync(file.fileno())
+        _sync_directory(directory, str(path))
 
 
 def make_directory(path: Path, mode: int = 0o755, owner: Owner | None = None) -> bool:
@@ -189,6 +202,16 @@ class RootDir:
         with suppress(FileNotFoundError), self._open_parent(relative) as (directory, name):
             return _remove_at(directory, name, self.shown(relative))
         return False
+
+    def rename(self, source: str, target: str) -> None:
+        """Rename a file or directory durably within one mount. An existing `target` is an error."""
+        with self._open_parent(source) as (old, old_name), self._open_parent(target) as (new, new_name):
+            if self.exists(target):
+                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
+            fault("rename", self.shown(target))
+            os.rename(old_name, new_name, src_dir_fd=old, dst_dir_fd=new)
+            _sync_directory(new, self.shown(target))
+            _sync_directory(old, self.shown(source))
 
     def remove_directory(self, relative: str) -> bool:
         """Remove an empty directory. Return False if it is missing or not empty (E5)."""

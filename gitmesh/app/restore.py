@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -66,37 +67,33 @@ def restore_database(
     `source` is the database's name in the dump. `progress` is entered once the restore lock is held, and
     provides a function that receives the current activity.
     """
-    from gitmesh.fsops import exclusive_lock
-    from gitmesh.host.data.drivers.backup_file import open_backup
-    from gitmesh.host.data.drivers.database import Restore, RestoreError, databases_of
-    from gitmesh.host.data.drivers.mariadb import DroppedError, restore_mariadb
-    from gitmesh.host.data.drivers.postgres import restore_postgres
-    from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
-    from gitmesh.host.node.home import HOME
+    from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
+    from gitmesh.fsops import RootDir, exclusive_lock
+    from gitmesh.host.data.drivers.base import TransferError
+    from gitmesh.host.data.drivers.database import databases_of
+    from gitmesh.host.data.drivers.database_target import DatabaseTarget
+    from gitmesh.host.data.drivers.mariadb import DroppedError
+    from gitmesh.host.data.executor import run_local
+    from gitmesh.host.node.home import HOME, BusyError
 
     declaration = access.local_declaration(root)
-    database = _select_database(name, list(databases_of(declaration)), declaration.node)
-    load = {"postgres": restore_postgres, "mariadb": restore_mariadb}[database.server.adapter]
-    scratch = root / (database.folder or HOME).lstrip("/")
+    node = declaration.node
+    database = _select_database(name, list(databases_of(declaration)), node)
+    into = Endpoint(Storage.DATABASE, node, database.name, database.provider)
+    part = Part(database.to.rpartition(".")[2], Endpoint(Storage.FILE, node, ""), into)
+    transfer = Transfer(
+        id=f"file-{database.name}", as_=database.name, assignment=database.provider, parts=(part,)
+    )
+    results: list[Restored] = []
+    target = partial(DatabaseTarget, database=database, source=source, file=file, on_restored=results.append)
 
-    with exclusive_lock(root / HOME / "restore.lock", announce_lock_wait), progress as on_progress:
+    lock = exclusive_lock(root / HOME / "restore.lock", announce_lock_wait)
+    with lock, progress as on_progress, RootDir(root) as files:
         try:
-            head, backup = open_backup(
-                file, lambda read: on_progress(f"read {read // 1_000_000:,} MB of the dump")
-            )
-            with watch_restore(scratch) as end_watch:
-                request = Restore(
-                    database=database,
-                    source=source or database.name,
-                    scratch=scratch,
-                    now=int(time.time()),
-                    without_pulls=lambda: exclusive_lock(root / HOME),
-                    end_watch=end_watch,
-                    doing=on_progress,
-                )
-                return database, load(request, head, backup)
-        except StoppedError as why:
-            raise CommandError(f"the dump was not loaded: {why}\n{database.name} is unchanged") from None
-        except RestoreError as error:
+            run_local(files, transfer, target, int(time.time()), on_progress)
+        except BusyError as why:
+            raise CommandError(f"the dump was not loaded: {why}", "gitmesh status") from None
+        except TransferError as error:
             state = "" if isinstance(error, DroppedError) else f"\n{database.name} is unchanged"
             raise CommandError(f"the dump was not loaded: {error}{state}", error.command) from None
+    return database, results[0]

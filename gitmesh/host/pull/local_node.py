@@ -6,12 +6,14 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import CACHE
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.own_keys import OwnKeyPairs
 from gitmesh.host.node.policy import Policy, read_policy
 from gitmesh.host.node.state import StateStore
+from gitmesh.trust.declaration_bytes import read_declaration
 
 
 class LocalNode(Struct, frozen=True, kw_only=True):
@@ -42,3 +44,9 @@ class LocalNode(Struct, frozen=True, kw_only=True):
     def applied_ids(self) -> tuple[str, ...]:
         """Return the ids of applied assignments, including removed ones that could not be stopped."""
         return tuple(sorted(self.state.applied().assignments))
+
+    def applied_declaration(self, id_: str) -> Declaration | None:
+        """Return the declaration from which an assignment was last applied, or None."""
+        applied = self.state.applied().assignments.get(id_)
+        files = self.state.accepted(applied.bundle) if applied and applied.bundle else None
+        return read_declaration(files["declaration.json"]) if files else None

@@ -12,6 +12,7 @@ import shlex
 import shutil
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,9 +23,13 @@ from gitmesh.core.model.database_images import POSTGRESQL
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import compare_versions, version_in
 from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.apply.placement import Placement, place_files
 from gitmesh.host.data.copy_hints import UPGRADE_PAGE
+from gitmesh.host.data.drivers.base import TransferError
+from gitmesh.host.data.executor import run_local
+from gitmesh.host.data.journal import remove_journal
 from gitmesh.host.data.observe import is_awaited
 from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.result import FilledAssignment, assign_command
@@ -70,7 +75,7 @@ _DEFAULT_WAL_BYTES = 1 << 30
 """Bytes of write-ahead log that a server keeps by default."""
 
 
-class UpgradeError(Exception):
+class UpgradeError(TransferError):
     """The upgrade is not possible or has failed. The old data is unchanged."""
 
 
@@ -124,12 +129,15 @@ def upgrade(installation: Installation, id_: str, now: int, progress: Callable[[
         old = _find_old_server(root, filter(None, before), new, name)
         is_confirmed = filled.directories[name].moving is None
         if not _is_migrated(root, old, new, filled.directories[name].subs):
-            _check_free_space(root, old, new)
             if is_confirmed:
                 progress(
                     "a commit already sets `moved`, so the old server will not restart if the upgrade fails"
                 )
-            _migrate(root, MeshOwner(bundle.declaration.mesh, bundle.declaration.name), old, new, progress)
+            part = Part(name, *(Endpoint(Storage.CLUSTER, node.name, each.location) for each in (old, new)))
+            transfer = Transfer(id=_TEMPORARY_ID, as_=filled.spec.as_, assignment=id_, parts=(part,))
+            owner = MeshOwner(bundle.declaration.mesh, bundle.declaration.name)
+            target = _ClusterTarget(root, owner, old, new, progress)
+            run_local(root, transfer, lambda _: target, now, progress)
         return "" if is_confirmed else assign_command(id_, f"--moved {name}")
 
 
@@ -138,6 +146,11 @@ def clean_up_upgrade(root: RootDir) -> None:
 
     The caller must hold the node's lock. Raises `ContainerError`, `DamagedStateError` and OSError.
     """
+    remove_journal(root, _TEMPORARY_ID)  # the old server may have restarted, so the copy cannot be promoted
+    _undo_upgrade(root)
+
+
+def _undo_upgrade(root: RootDir) -> None:
     blob = root.read_if_there(_UNDO)
     if blob is None:
         return
@@ -289,20 +302,47 @@ def _check_free_space(root: RootDir, old: _DeclaredServer, new: _DeclaredServer)
 # --- Migration ---
 
 
-def _migrate(
-    root: RootDir,
-    owner: MeshOwner,
-    old: _DeclaredServer,
-    new: _DeclaredServer,
-    progress: Callable[[str], None],
-) -> None:
-    """Stop the old service, dump it into the new server and write the marker. A failure is undone."""
-    name = owner.unit(old.filled.id, old.container)
-    unit = f"{name}.service"
-    ran = unit_state(unit)
-    undo = _Undo(new.location, () if ran in ("inactive", "failed") else (unit,))
-    root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
-    try:
+class _ClusterTarget(Struct, frozen=True):
+    """The driver that dumps the `old` server into the `new` one. Writing the marker promotes the copy."""
+
+    root: RootDir
+    owner: MeshOwner
+    old: _DeclaredServer
+    new: _DeclaredServer
+    progress: Callable[[str], None]
+
+    def observe(self, size: int) -> None:
+        _check_free_space(self.root, self.old, self.new)
+
+    def inbox(self) -> Path:
+        return Path(self.root.shown(self.new.location))
+
+    def stage(self, *, final: bool) -> None:
+        if final:
+            self._migrate()
+        else:
+            self._start_and_check()
+
+    def promote(self) -> None:
+        self.root.write(
+            f"{self.new.location}/{MARKER}", self.root.read(f"{self.old.location}/{MARKER}"), 0o444
+        )
+
+    def discard(self) -> None:
+        try:
+            _undo_upgrade(self.root)
+        except KeyboardInterrupt:  # the command ignores any further Ctrl-C
+            _undo_upgrade(self.root)
+            raise
+
+    def _start_and_check(self) -> None:
+        """Start the new server, and check that it can load the old server's data."""
+        root, owner, old, new, progress = self.root, self.owner, self.old, self.new, self.progress
+        name = owner.unit(old.filled.id, old.container)
+        unit = f"{name}.service"
+        ran = unit_state(unit)
+        undo = _Undo(new.location, () if ran in ("inactive", "failed") else (unit,))
+        root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
         progress(f"starting the new server in isolation on {root.shown(new.location)}")
         _make_directories(root, old, new)
         target = _start_isolated(root, owner, new, f"{name}.upgrade", OLD_SOCKETS)
@@ -313,6 +353,14 @@ def _migrate(
             source.run_script("sql -c CHECKPOINT")  # otherwise stopping may exceed the unit's timeout
         for each in (*settings_left_behind(source, target), *_paths_outside_cluster(root, old)):
             progress(f"not migrated: {each}")
+
+    def _migrate(self) -> None:
+        """Stop the old service, and dump it into the new server."""
+        root, owner, old, new, progress = self.root, self.owner, self.old, self.new, self.progress
+        name = owner.unit(old.filled.id, old.container)
+        unit = f"{name}.service"
+        source = ClusterServer(root, name, old.cluster)
+        target = ClusterServer(root, f"{name}.upgrade", new.cluster)
         progress("stopping the old server and restarting it in isolation")
         manual_changes.record_own_stop(root, unit)
         stop_container(unit)
@@ -333,17 +381,6 @@ def _migrate(
         source.stop()
         if unit_state(unit) not in ("inactive", "failed"):
             raise UpgradeError(f"{unit} was started during the upgrade")
-        root.write(f"{new.location}/{MARKER}", root.read(f"{old.location}/{MARKER}"), 0o444)
-    finally:
-        try:
-            clean_up_upgrade(root)
-        except KeyboardInterrupt:  # the command ignores any further Ctrl-C
-            clean_up_upgrade(root)
-            raise
-        except ContainerError:
-            # If the marker exists the upgrade is complete, and the next pull finishes the cleanup.
-            if not root.exists(f"{new.location}/{MARKER}"):
-                raise
 
 
 def _make_directories(root: RootDir, old: _DeclaredServer, new: _DeclaredServer) -> None:

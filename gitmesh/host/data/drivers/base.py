@@ -11,15 +11,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
 from gitmesh.core.model.transfer import Part, Transfer
 from gitmesh.fsops import RootDir
+from gitmesh.host.data.journal import load_state, save_state
 
 DUMP = "dump"
 """The name of a database's dump in an exported folder."""
+
+_State = TypeVar("_State")
 
 
 class TransferError(Exception):
@@ -28,6 +31,10 @@ class TransferError(Exception):
     def __init__(self, why: str, command: str | None = None) -> None:
         super().__init__(why)
         self.command = command
+
+
+class NotYetError(Exception):
+    """A step must wait for something that is in progress. Status shows the message as progress."""
 
 
 class PartContext(Struct, frozen=True, kw_only=True):
@@ -43,8 +50,23 @@ class PartContext(Struct, frozen=True, kw_only=True):
     started: int
     doing: Callable[[str], None]
 
+    def save(self, state: object) -> None:
+        """Store the target driver's state durably, for its later steps."""
+        save_state(self.root, self._state_file, state)
 
-class Source(Protocol):
+    def load(self, kind: type[_State]) -> _State:
+        """Return the state that was last saved, or raise `TransferError`."""
+        state = load_state(self.root, self._state_file, kind)
+        if state is None:
+            raise TransferError(f"this node has lost its record of the staged copy of {self.part.name}")
+        return state
+
+    @property
+    def _state_file(self) -> str:
+        return f"{self.scratch.relative_to(self.root.path)}/state.json"
+
+
+class SourceDriver(Protocol):
     """The end that has the data. It never changes or deletes the data."""
 
     def observe(self) -> int:
@@ -54,7 +76,7 @@ class Source(Protocol):
         """Write the data into the existing folder `into` and return it, or return the data's own folder."""
 
 
-class Target(Protocol):
+class TargetDriver(Protocol):
     """The end that receives the data. Only `promote` touches data that is in use."""
 
     def observe(self, size: int) -> None:

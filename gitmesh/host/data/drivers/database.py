@@ -16,18 +16,15 @@ from msgspec import Struct
 
 from gitmesh.core.data.copy_commands import DatabaseServer, server_of
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.host.data.drivers.base import PartContext, TransferError
 
 STAGING_SUFFIX = "_being_brought_over"
 """The suffix of the database into which a dump is loaded first. It is longer than any identity."""
 _DEFAULT_DATA_PATHS = ("/var/lib/postgresql", "/var/lib/mysql")
 
 
-class RestoreError(Exception):
-    """A restore failed. `command` is an optional suggested fix."""
-
-    def __init__(self, why: str, command: str | None = None) -> None:
-        super().__init__(why)
-        self.command = command
+class RestoreError(TransferError):
+    """A dump could not be read or loaded."""
 
 
 class Database(Struct, frozen=True, kw_only=True):
@@ -74,6 +71,7 @@ class Restore(Struct, frozen=True, kw_only=True):
     may be aborted at any time until `end_watch` is called. `doing` receives progress messages.
     """
 
+    context: PartContext
     database: Database
     source: str
     scratch: Path

@@ -9,15 +9,18 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import chain
+from pathlib import Path
 from typing import IO
 
+from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh import fsops
 from gitmesh.core.data.copy_commands import HALF, WHOLE_MARIADB, DatabaseServer
+from gitmesh.core.model.transfer import Storage
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
@@ -52,11 +55,16 @@ class DroppedError(RestoreError):
     """A load failed after the existing database had been dropped."""
 
 
-def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restored:
-    """Replace a MariaDB database with `backup`, whose first bytes are `head`.
+class _StagedDump(Struct, frozen=True):
+    """A spooled dump, its CREATE DATABASE `options` and the expected `growth` of the database in bytes."""
 
-    Raises `RestoreError`. The database is then unchanged unless the error is a `DroppedError`.
-    """
+    result: Restored
+    options: str
+    growth: int = 0
+
+
+def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
+    """Spool `backup`, whose first bytes are `head`, and test that it loads. Raises `RestoreError`."""
     server, name = restore.database.server, restore.database.name
     if b"\0" in head or b"-- PostgreSQL database " in head:
         raise RestoreError("the file was not recognised as mariadb-dump or mysqldump output")
@@ -64,75 +72,78 @@ def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restore
     if f"{name}_a@%" not in users:
         raise RestoreError(f"the server has no user {name}_a yet", "sudo gitmesh pull")
     dump = MariadbDump(restore, users)
-    with _spool_to_file(restore, dump.contents(normalised_lines(backup))) as contents:
-        databases, old_tables = _query(server, "SHOW DATABASES"), _list_tables(server, name)
-        options = dump.options or f"COLLATE {_choose_collation(server, name, dump)}"
-        if name not in databases or HALF in old_tables:
-            with _lock_out_consumer(restore):
-                _load_database(restore, name, options, contents)
-            return Restored(len(dump.tables), dump.remarks())
+    try:
+        fsops.write_stream(_spool_path(restore), dump.contents(normalised_lines(backup)))
+    except OSError as error:
+        raise RestoreError(
+            f"cannot store a temporary copy of the dump in {restore.scratch}: {error.strerror}"
+        ) from None
+    options = dump.options or f"COLLATE {_choose_collation(server, name, dump)}"
+    remarks, growth, trial, exists = dump.remarks(), 0, name + STAGING_SUFFIX, _is_complete(server, name)
+    if exists:
         if _query(server, "SELECT @@GLOBAL.sql_select_limit <> ~0") == ["1"]:
             raise RestoreError(
                 f"cannot back up the current contents of {name}: the server's row limit may silently "
                 "truncate a dump\n"
                 "remove the limit with: SET GLOBAL sql_select_limit = DEFAULT"
             )
-        remarks = (*missing_table_warnings(old_tables, dump.tables), *dump.remarks())
-        _load_database(
-            restore, name + STAGING_SUFFIX, options, rewrite_for_trial(contents, name, name + STAGING_SUFFIX)
-        )
+        remarks = (*missing_table_warnings(_list_tables(server, name), dump.tables), *remarks)
+    # Only a command with nothing to replace can afford a load that fails after the commit.
+    if exists or restore.context.part.source.kind is not Storage.FILE:
+        with _spool_path(restore).open("rb") as contents:
+            _load_database(restore, trial, options, rewrite_for_trial(contents, name, trial))
         remarks += missing_object_warnings(
             "routines and events",
             _list_routines_and_events(server, name),
-            _list_routines_and_events(server, name + STAGING_SUFFIX),
+            _list_routines_and_events(server, trial),
         )
-        growth = max(0, _database_bytes(server, name + STAGING_SUFFIX) - _database_bytes(server, name))
-        _query(server, f"DROP DATABASE `{name}{STAGING_SUFFIX}`")
-        contents.seek(0)
-        backup_name = restore.backup_name(databases)
-        return Restored(
-            len(dump.tables),
-            remarks,
-            backup_name,
-            _replace_database(restore, backup_name, options, contents, growth),
-        )
+        growth = max(0, _database_bytes(server, trial) - _database_bytes(server, name))
+        _query(server, f"DROP DATABASE `{trial}`")
+    restore.context.save(_StagedDump(Restored(len(dump.tables), remarks), options, growth))
 
 
-def _replace_database(
-    restore: Restore, backup_name: str, options: str, contents: Iterable[bytes], growth: int
-) -> str:
-    """Back up the database, load `contents` in its place and return the rollback command.
+def promote_dump(restore: Restore) -> Restored:
+    """Back up any existing database, and load the spooled dump in its place.
 
-    `growth` is the expected increase in size, in bytes.
+    Raises `RestoreError`. The database is then unchanged unless the error is a `DroppedError`.
     """
-    database = restore.database
-    with _lock_out_consumer(restore):
+    database, staged = restore.database, restore.context.load(_StagedDump)
+    with _spool_path(restore).open("rb") as contents, _lock_out_consumer(restore):
+        if not _is_complete(database.server, database.name):
+            _load_database(restore, database.name, staged.options, contents)
+            return staged.result
         restore.end_watch()
-        file = shlex.quote(_back_up_database(restore, backup_name, growth))
+        # After a kill the consumer may have written again, so a resumed run makes another backup.
+        backup_name = restore.backup_name(_query(database.server, "SHOW DATABASES"))
+        file = shlex.quote(_back_up_database(restore, backup_name, staged.growth))
         rollback = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
+        if staged.result.kept is None:
+            staged = replace(staged, result=replace(staged.result, kept=backup_name, way_back=rollback))
+            restore.context.save(staged)
         try:
             # On a full disk the server waits for space, which blocks all its consumers.
             with watch_restore(restore.scratch, disk_alone=True) as end_watch:
-                _load_database(replace(restore, end_watch=end_watch), database.name, options, contents)
+                _load_database(replace(restore, end_watch=end_watch), database.name, staged.options, contents)
         except (RestoreError, StoppedError, KeyboardInterrupt) as error:
             gone = f"{database.name} is missing until a dump is loaded; its previous contents are backed up"
             back = f"{rollback}  # on {database.server.node}, to roll back"
             raise DroppedError(f"{str(error) or 'interrupted'}\n{gone}", back) from None
-    return rollback
+    return staged.result
 
 
-@contextmanager
-def _spool_to_file(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]:
-    """Yield `contents` as an unnamed temporary file, which disappears even if the process is killed."""
-    try:
-        with tempfile.TemporaryFile(dir=restore.scratch) as file:
-            file.writelines(contents)
-            file.seek(0)
-            yield file
-    except OSError as error:
-        raise RestoreError(
-            f"cannot store a temporary copy of the dump in {restore.scratch}: {error.strerror}"
-        ) from None
+def discard_dump(restore: Restore) -> None:
+    """Delete the spooled dump and the trial database, if any."""
+    fsops.remove(_spool_path(restore))
+    _query(restore.database.server, f"DROP DATABASE IF EXISTS `{restore.database.name}{STAGING_SUFFIX}`")
+
+
+def _spool_path(restore: Restore) -> Path:
+    return restore.scratch / f".gitmesh.staging-{restore.database.name}.sql"
+
+
+def _is_complete(server: DatabaseServer, name: str) -> bool:
+    """Return whether the database exists and is not the remainder of an interrupted load."""
+    return name in _query(server, "SHOW DATABASES") and HALF not in _list_tables(server, name)
 
 
 def _choose_collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:

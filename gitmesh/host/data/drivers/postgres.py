@@ -29,6 +29,7 @@ from gitmesh.host.data.drivers.database import (
 )
 from gitmesh.host.data.drivers.postgres_dump import NO_EXTENSIONS, PostgresDump
 
+_DATABASES = "SELECT datname FROM pg_database"
 _ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
@@ -42,11 +43,8 @@ _DEFAULT_SETTINGS_WARNING = (
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
 
 
-def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restored:
-    """Replace a PostgreSQL database with `backup`, whose first bytes are `head`.
-
-    Raises `RestoreError`, in which case the database is unchanged.
-    """
+def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
+    """Load `backup`, whose first bytes are `head`, into the staging database. Raises `RestoreError`."""
     server, name = restore.database.server, restore.database.name
     is_archive = head.startswith((b"PGDMP", b"toc.dat"))
     if not is_archive and b"-- PostgreSQL database " not in head:
@@ -65,30 +63,38 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
             f"podman exec {server.container} psql --username={server.login} postgres -c {opens}",
         )
     dump = PostgresDump(restore, roles)
-    _drop_database(server, name + STAGING_SUFFIX)  # left by an interrupted restore
-    try:
-        with ExitStack() as stack:
-            if is_archive:
-                unpack = ("pg_restore", "--create", "--file=-")
-                backup = stack.enter_context(filter_in_container(server, *unpack, source=backup))
-            is_described = _load_staging_database(restore, dump, normalised_lines(backup))
-        unsettled = (_DEFAULT_SETTINGS_WARNING,) if allows and not is_described else ()
-        new_tables = _query(server, name + STAGING_SUFFIX, _TABLES)
-        remarks = (
-            *(_compare_with_current(restore, new_tables) if allows else ()),
-            *dump.remarks(),
-            *unsettled,
-        )
-        with restore.without_pulls():
-            restore.end_watch()
-            backup_name = _promote_staging_database(restore)
-    except BaseException:
-        with suppress(RestoreError):
-            _drop_database(server, name + STAGING_SUFFIX)
-        raise
-    again = f"podman exec {server.container} pg_dump --username={server.login} --create {backup_name}"
-    rollback = f"{again} | gitmesh restore {restore.database.to} - --database={backup_name}"
-    return Restored(len(new_tables), remarks, backup_name, backup_name and rollback)
+    discard_dump(restore)  # left by an interrupted restore
+    with ExitStack() as stack:
+        if is_archive:
+            unpack = ("pg_restore", "--create", "--file=-")
+            backup = stack.enter_context(filter_in_container(server, *unpack, source=backup))
+        is_described = _load_staging_database(restore, dump, normalised_lines(backup))
+    unsettled = (_DEFAULT_SETTINGS_WARNING,) if allows and not is_described else ()
+    new_tables = _query(server, name + STAGING_SUFFIX, _TABLES)
+    remarks = (*(_compare_with_current(restore, new_tables) if allows else ()), *dump.remarks(), *unsettled)
+    # A synchronous commit also flushes the load's asynchronous ones.
+    flush = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" ALLOW_CONNECTIONS true'
+    databases = _query(server, "postgres", "SET synchronous_commit = local", flush, _DATABASES)
+    restore.context.save(Restored(len(new_tables), remarks, restore.backup_name(databases)))
+
+
+def promote_dump(restore: Restore) -> Restored:
+    """Rename the staging database into place, unless a killed run already did. Raises `RestoreError`."""
+    server, staged = restore.database.server, restore.context.load(Restored)
+    with restore.without_pulls():
+        restore.end_watch()
+        _promote_staging_database(restore, str(staged.kept))
+    if staged.kept not in _query(server, "postgres", _DATABASES):
+        return replace(staged, kept=None)
+    again = f"podman exec {server.container} pg_dump --username={server.login} --create {staged.kept}"
+    return replace(
+        staged, way_back=f"{again} | gitmesh restore {restore.database.to} - --database={staged.kept}"
+    )
+
+
+def discard_dump(restore: Restore) -> None:
+    """Drop the staging database, if any."""
+    _drop_database(restore.database.server, restore.database.name + STAGING_SUFFIX)
 
 
 def _compare_with_current(restore: Restore, new_tables: Collection[str]) -> tuple[str, ...]:
@@ -127,7 +133,6 @@ def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable
         f'ALTER DATABASE "{new}" OWNER TO "{name}"',
         f'REVOKE ALL ON DATABASE "{new}" FROM PUBLIC',
     )
-    # The final rename waits for the disk, which also flushes all earlier commits.
     before = [*_restrict_command(server), b"SET synchronous_commit = off;\n"]
     try:
         run_sql(server, _psql_command(server, new), chain(before, [first], contents), "\0")
@@ -185,18 +190,19 @@ def _restrict_command(server: DatabaseServer) -> Iterator[bytes]:
         yield line
 
 
-def _promote_staging_database(restore: Restore) -> str | None:
-    """Rename the staging database into place, and return the replaced database's new name, if any.
+def _promote_staging_database(restore: Restore, backup_name: str) -> None:
+    """Rename the staging database into place, and any existing database to `backup_name`.
 
     Only a superuser can connect to the replaced database.
     """
     server, name = restore.database.server, restore.database.name
-    databases = _query(server, "postgres", "SELECT datname FROM pg_database")
+    databases = _query(server, "postgres", _DATABASES)
+    if name + STAGING_SUFFIX not in databases:
+        return
     rename_new = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" RENAME TO "{name}"'
     if name not in databases:
         _query(server, "postgres", rename_new)
-        return None
-    backup_name = restore.backup_name(databases)
+        return
     try:
         rename_old = f'ALTER DATABASE "{name}" RENAME TO "{backup_name}"'
         closed = f'ALTER DATABASE "{name}" CONNECTION LIMIT 0'
@@ -207,7 +213,6 @@ def _promote_staging_database(restore: Restore) -> str | None:
         with suppress(RestoreError):  # otherwise the next pull removes the limit
             _query(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT -1')
         raise
-    return backup_name
 
 
 def _drop_database(server: DatabaseServer, database: str) -> None:
