@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from gitmesh.core.data.confirmations import not_started_fact, unconfirmed_moves
+from gitmesh.core.data.receipts import receipt_of, receipts_among
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
@@ -36,6 +37,7 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     left = {old: id_ for id_, entry in record.assignments.items() for old in entry.ran_as}
     upgrades = revertible_upgrades(record)
     asked = {*first, *map(node_of, (*moving, *left, *left.values(), *upgrades.values())), *purging.values()}
+    asked |= {node for each in record.transfers.values() for node in each.spec.data_nodes}
     try:
         found = (
             {each.node: each for each in fetch_verified_reports(origin, remote_state, head, asked)}
@@ -62,7 +64,20 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     # Unlike the other facts, this one is withdrawn as soon as the node stops reporting it.
     not_started = [fact for fact, id_ in upgrades.items() if _lacks_image(found.get(node_of(id_)), head, id_)]
     confirmed = {*(set(known) - upgrades.keys()), *works, *gone, *stopped, *not_started}
+    confirmed.update(_new_receipts(record, found, known))
     return replace(remote_state, reports=found, confirmed=_fit_size_limit(confirmed), time=time)
+
+
+def _new_receipts(record: Record, reports: Mapping[str, Report], known: Collection[str]) -> Iterator[str]:
+    """Yield the receipts of transfers that have ended since the `known` facts were published."""
+    for id_ in record.transfers.keys() - receipts_among(record, known).keys():
+        progress = {
+            node: each.transfers[id_]
+            for node, each in reports.items()
+            if each.transfers and id_ in each.transfers
+        }
+        if receipt := receipt_of(record.transfers[id_].spec, progress):
+            yield receipt
 
 
 def revertible_upgrades(record: Record) -> dict[str, str]:

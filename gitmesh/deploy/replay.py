@@ -119,7 +119,7 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
                 continue
             if each != history[-1] and resolution.record.gitmesh != before.gitmesh:
                 resolution = resolve(mesh, resolution.record)  # new formats begin with the second deploy
-            record = before if each == history[-1] else resolution.record
+            record = before if each == history[-1] else _assume_transfers_done(resolution.record)
             resolved.append(each)
             break
     return replace(
@@ -147,7 +147,15 @@ def _confirm_all_moves(record: Record) -> Record:
 
     Previous machines stay listed, because one may hold a key that the vault has lost (S49).
     """
-    return apply_confirmations(record, unconfirmed_moves(record))
+    return _assume_transfers_done(apply_confirmations(record, unconfirmed_moves(record)))
+
+
+def _assume_transfers_done(record: Record) -> Record:
+    """Return `record` without open transfers, because repeating one would replace newer data.
+
+    If a transfer never ran, its service waits for the data, which remains as an orphan.
+    """
+    return apply_confirmations(record, [f"{id_}:done" for id_ in record.transfers])
 
 
 def _match_purged_orphans(

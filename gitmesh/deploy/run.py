@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.receipts import receipts_among
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.deploy.blockers import (
@@ -184,7 +185,9 @@ class Controller(Struct, frozen=True):
             for name in (*entry.moving, *entry.unconfirmed)
         }
         purged = record.purging.keys() - set(remote_state.mesh.purges)
-        if changed.isdisjoint({*moving, *purged, *revertible_upgrades(record)}):
+        if changed.isdisjoint({*moving, *purged, *revertible_upgrades(record)}) and not receipts_among(
+            record, changed
+        ):
             return ()
         return self._renew(
             remote_state, DeployResult(remote_state.commit, 0, (), remote_state.tree.files)

@@ -156,7 +156,7 @@ def with_stamps(
             changed = (recorded.at or recorded.source or target) != target
             reverted = target in recorded.former and (id_, name) not in orphaned
             is_database = name in entry.resources and has_content(mesh, entry.resources[name])
-            if changed and not reverted and is_database and name not in entry.fresh:
+            if changed and not reverted and is_database and name not in (*entry.fresh, *entry.transferring):
                 stamp = ProviderReturn(target.location, f"m{after.next_orphan}")
                 assignments[id_] = replace(entry, returns={**assignments[id_].returns, name: stamp})
     return replace(after, assignments=assignments)

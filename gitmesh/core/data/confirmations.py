@@ -6,6 +6,7 @@
 | `gitea@athens` | The assignment has stopped on the node that it left. |
 | `gitea@athens:not-started` | The node lacks the image of the assignment's upgrade. |
 | `o3` | The orphan is deleted. |
+| `t1-5e0c:done` | The transfer has ended (`core.data.receipts`). |
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from gitmesh.core.data.dataset import NodeConfirms, Purged
+from gitmesh.core.data.receipts import apply_receipts
 from gitmesh.core.data.record_format import orphan_at, read_datasets, read_orphan, write_datasets
 from gitmesh.core.data.transitions import advance
 from gitmesh.core.model.ids import node_of
@@ -33,7 +35,7 @@ def unconfirmed_moves(record: Record) -> list[str]:
         for id_, entry in record.assignments.items()
         if record.formats is not None and (entry.leaving or entry.moving or entry.unconfirmed)
         for name, dataset in read_datasets(entry, node_of(id_)).items()
-        if dataset.former or dataset.is_local_move
+        if (dataset.former or dataset.is_local_move) and not record.transfers_of(entry.as_)
     ]
 
 
@@ -62,4 +64,5 @@ def apply_confirmations(record: Record, facts: Collection[str]) -> Record:
             if name in entry.resources and before.former != after.former:
                 orphans[f"o{number}"] = orphan_at(id_, entry, name, before.former[0])
                 number += 1
-    return replace(record, assignments=assignments, orphans=orphans, purging=purging, next_orphan=number)
+    record = replace(record, assignments=assignments, orphans=orphans, purging=purging, next_orphan=number)
+    return apply_receipts(record, facts)

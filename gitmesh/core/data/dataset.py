@@ -38,6 +38,12 @@ class Claimed(Struct, frozen=True):
     former: tuple[DataOrigin, ...]
 
 
+class Transferring(Struct, frozen=True):
+    """The nodes are delivering the data. The `former` provider keeps serving until the receipt."""
+
+    former: tuple[DataOrigin, ...] = ()
+
+
 class Orphaned(Struct, frozen=True):
     """No assignment uses this copy. It is kept until it is purged."""
 
@@ -50,7 +56,7 @@ class Purged(Struct, frozen=True):
     """The node has deleted this copy, or can no longer be asked about it."""
 
 
-DatasetState = Active | Moving | Claimed | Orphaned | Purging | Purged
+DatasetState = Active | Moving | Claimed | Transferring | Orphaned | Purging | Purged
 
 
 class Dataset(Struct, frozen=True):
@@ -78,7 +84,7 @@ class Dataset(Struct, frozen=True):
 
     @property
     def former(self) -> tuple[DataOrigin, ...]:
-        return self.state.former if isinstance(self.state, Moving | Claimed) else ()
+        return self.state.former if isinstance(self.state, Moving | Claimed | Transferring) else ()
 
     @property
     def is_local_move(self) -> bool:
@@ -138,6 +144,17 @@ class NodeConfirms(Struct, frozen=True):
     """The node reports that the service works at the new location, or that a purge is complete."""
 
 
+class StartTransfer(Struct, frozen=True):
+    """An automatic transfer takes over the dataset's move, upgrade or restore."""
+
+
+class EndTransfer(Struct, frozen=True):
+    """A transfer has ended with the data at `holder`. `stamp` identifies a manual copy, if one is needed."""
+
+    holder: DataOrigin
+    stamp: str
+
+
 class RequestPurge(Struct, frozen=True):
     """purges.yaml lists the copy."""
 
@@ -148,4 +165,14 @@ class WithdrawPurge(Struct, frozen=True):
     traceable: bool
 
 
-DatasetEvent = Locate | LeaveNode | MarkMoved | MarkFresh | NodeConfirms | RequestPurge | WithdrawPurge
+DatasetEvent = (
+    Locate
+    | LeaveNode
+    | MarkMoved
+    | MarkFresh
+    | NodeConfirms
+    | StartTransfer
+    | EndTransfer
+    | RequestPurge
+    | WithdrawPurge
+)

@@ -28,6 +28,7 @@ from gitmesh.core.model.ids import node_of, orphan_order
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, PurgedResource, Record, Resource
+from gitmesh.core.model.transfer import replaced_paths
 
 _CopyKey = tuple[str, ...]
 """Identifies a copy: ("directory", node, path) or ("resource", provider, contract, name)."""
@@ -54,13 +55,13 @@ def update_orphans(
 ) -> tuple[Record, dict[str, ReclaimedOrphan]]:
     """Return `after` with existing and new orphans, and the reclaimed orphans by ID."""
     changed = (each for each in before.assignments.items() if each[1] != after.assignments.get(each[0]))
-    candidates = [*(copy for id_, entry in changed for copy in _copies_of(id_, entry)), *in_transit]
+    candidates = [*(copy for id_, entry in changed for copy in copies_of(id_, entry)), *in_transit]
     if not (candidates or before.orphans or before.purging):
         return replace(after, next_orphan=before.next_orphan), {}
     in_use = _copies_in_use(after)
     orphans: dict[str, Orphan] = {}
     purging: dict[str, Orphan] = {}
-    reclaimed, listed = {}, set(in_use)
+    reclaimed = {}
     # Only recorded orphans can be purged, so one commit cannot both orphan and delete data.
     for id_, recorded in {**before.orphans, **before.purging}.items():
         event = RequestPurge() if id_ in mesh.purges else WithdrawPurge(_is_traceable(mesh, before, recorded))
@@ -68,19 +69,31 @@ def update_orphans(
         if state == Purged():
             continue
         orphan, key = replace(recorded, gone=False), _copy_key(recorded)
-        listed.add(key)
         if key in in_use:
             reclaimed[id_] = ReclaimedOrphan(*in_use[key], orphan)
         else:
             (purging if state == Purging() else orphans)[id_] = orphan
-    number = before.next_orphan
-    for orphan in sorted(candidates, key=lambda each: (each.assignment, each.requirement, _copy_key(each))):
-        if _copy_key(orphan) not in listed:
-            listed.add(_copy_key(orphan))
-            orphans[f"o{number}"] = orphan
-            number += 1
     after = _with_expected(after, (each for id_, each in reclaimed.items() if id_ in before.purging))
-    return replace(after, orphans=orphans, purging=purging, next_orphan=number), reclaimed
+    after = replace(after, orphans=orphans, purging=purging, next_orphan=before.next_orphan)
+    candidates = [each for each in candidates if _copy_key(each) not in in_use]
+    candidates.sort(key=lambda each: (each.assignment, each.requirement, _copy_key(each)))
+    return with_new_orphans(after, candidates) if candidates else after, reclaimed
+
+
+def with_new_orphans(record: Record, copies: Iterable[Orphan]) -> Record:
+    """Give an orphan ID to each of `copies` that has none and that no assignment or transfer uses."""
+    in_transfer = (copy for each in record.transfers.values() for copy in each.copies)
+    known = {
+        *_copies_in_use(record),
+        *map(_copy_key, (*record.orphans.values(), *record.purging.values(), *in_transfer)),
+    }
+    orphans, number = dict(record.orphans), record.next_orphan
+    for copy in copies:
+        if _copy_key(copy) not in known:
+            known.add(_copy_key(copy))
+            orphans[f"o{number}"] = copy
+            number += 1
+    return replace(record, orphans=orphans, next_orphan=number)
 
 
 def _is_traceable(mesh: Mesh, record: Record, orphan: Orphan) -> bool:
@@ -94,7 +107,7 @@ def _is_traceable(mesh: Mesh, record: Record, orphan: Orphan) -> bool:
     return any(each.assignment == orphan.where and not each.gone for each in others)
 
 
-def _copies_of(id_: str, entry: AssignmentRecord) -> Iterator[Orphan]:
+def copies_of(id_: str, entry: AssignmentRecord) -> Iterator[Orphan]:
     """Yield every copy that an assignment uses, as the orphan that it would become."""
     for name, path in entry.places.items():
         yield orphan_at(id_, entry, name, DataOrigin(node_of(id_), path))
@@ -110,7 +123,7 @@ def _copies_in_use(record: Record) -> dict[_CopyKey, tuple[str, str]]:
     return {
         _copy_key(each): (each.assignment, each.requirement)
         for id_, entry in record.assignments.items()
-        for each in _copies_of(id_, entry)
+        for each in copies_of(id_, entry)
     }
 
 
@@ -207,7 +220,8 @@ def purge_warning(record: Record, orphan: Orphan) -> str | None:
         for used in (
             each.places.values() if orphan.kind == "directory" and node_of(id_) == orphan.node else ()
         ):
-            if is_at_or_below(orphan.where, used) or is_at_or_below(used, orphan.where):
+            overlaps = is_at_or_below(orphan.where, used) or is_at_or_below(used, orphan.where)
+            if overlaps and not orphan.where.startswith(replaced_paths(used, "")):
                 return f"cannot be purged while {id_} uses {used}"
         if any(place in places for places in each.unconfirmed.values()):
             return f"may be the only copy: no deploy has recorded yet that {id_} works at its new location"

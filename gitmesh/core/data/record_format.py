@@ -15,7 +15,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.data.dataset import Dataset, DatasetKind, Orphaned, Purged, Purging
+from gitmesh.core.data.dataset import Dataset, DatasetKind, Orphaned, Purged, Purging, Transferring
 from gitmesh.core.data.transitions import state_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
@@ -30,7 +30,9 @@ def read_directory(entry: AssignmentRecord, name: str, node: str) -> Dataset:
     return Dataset(
         kind=DatasetKind.DIRECTORY,
         at=DataOrigin(node, entry.places[name]) if name in entry.places else None,
-        state=state_of(entry.moving.get(name), entry.unconfirmed.get(name, ())),
+        state=Transferring()
+        if name in entry.transferring
+        else state_of(entry.moving.get(name), entry.unconfirmed.get(name, ())),
         generation=entry.begun.get(name, 0),
         expected=entry.had.get(name),
         arrival=entry.came.get(name),
@@ -42,10 +44,11 @@ def read_directory(entry: AssignmentRecord, name: str, node: str) -> Dataset:
 def read_resource(entry: AssignmentRecord, name: str) -> Dataset:
     """Return the resource `name`. An unrecorded resource has no location."""
     source = provider_location(entry.data_at[name]) if name in entry.data_at else None
+    former = (provider_location(entry.leaving[name]),) if name in entry.leaving else ()
     return Dataset(
         kind=DatasetKind.RESOURCE,
         at=provider_location(entry.providers[name]) if name in entry.providers else None,
-        state=state_of(source, (provider_location(entry.leaving[name]),) if name in entry.leaving else ()),
+        state=Transferring(former) if name in entry.transferring else state_of(source, former),
         generation=entry.begun.get(name, 0),
         expected=entry.had.get(name),
         stamp=entry.returns.get(name),
@@ -78,6 +81,9 @@ def write_datasets(entry: AssignmentRecord, datasets: Mapping[str, Dataset]) -> 
             **entry.begun,
             **{name: each.generation for name, each in datasets.items() if each.generation},
         },
+        transferring=tuple(
+            sorted(name for name, each in datasets.items() if isinstance(each.state, Transferring))
+        ),
         had={name: each.expected for name, each in datasets.items() if each.expected is not None},
     )
 
@@ -102,7 +108,7 @@ def read_orphan(record: Record, id_: str) -> Dataset:
     orphan = record.orphans.get(id_) or record.purging[id_]
     return Dataset(
         DatasetKind[orphan.kind.upper()],
-        DataOrigin(orphan.node, orphan.where),
+        orphan.at,
         Orphaned() if id_ in record.orphans else Purged() if orphan.gone else Purging(),
     )
 

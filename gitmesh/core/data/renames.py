@@ -58,6 +58,14 @@ def follow_moves(record: Record, names: Mapping[str, str]) -> Record:
         assignments=assignments,
         orphans=_follow_providers(record.orphans, names),
         purging=_follow_providers(record.purging, names),
+        transfers={
+            id_: replace(
+                each,
+                origins=_follow_providers(each.origins, names),
+                targets=_follow_providers(each.targets, names),
+            )
+            for id_, each in record.transfers.items()
+        },
         holders=_rename_values(record.holders, new_id),
         unassigned={as_: _rename_providers(entry, new_id) for as_, entry in record.unassigned.items()},
     )

@@ -11,6 +11,7 @@ from gitmesh.core.data.dataset import (
     DatasetEvent,
     DatasetKind,
     DatasetState,
+    EndTransfer,
     LeaveNode,
     Locate,
     MarkFresh,
@@ -21,9 +22,11 @@ from gitmesh.core.data.dataset import (
     Purged,
     Purging,
     RequestPurge,
+    StartTransfer,
+    Transferring,
     WithdrawPurge,
 )
-from gitmesh.core.model.record import Arrival, DataOrigin
+from gitmesh.core.model.record import Arrival, DataOrigin, ProviderReturn
 
 
 def advance(dataset: Dataset, event: DatasetEvent) -> Dataset:
@@ -31,8 +34,19 @@ def advance(dataset: Dataset, event: DatasetEvent) -> Dataset:
 
     Every commit has a next state, so that one run can report all refusals (`core.resolve.move_checks`).
     """
-    if isinstance(dataset.state, Orphaned | Purging | Purged):
-        return replace(dataset, state=_advance_orphan(dataset.state, event))
+    match dataset.state, event:
+        case Orphaned() | Purging() | Purged(), _:
+            return replace(dataset, state=_advance_orphan(dataset.state, event))
+        case _, StartTransfer():
+            former = dataset.former if dataset.kind is DatasetKind.RESOURCE else ()
+            return replace(dataset, state=Transferring(former), expected=dataset.generation, stamp=None)
+        # A `fresh` during the transfer has already given up the data.
+        case state, EndTransfer(holder, stamp) if isinstance(state, Transferring) or not dataset.is_fresh:
+            return _end_transfer(dataset, holder, stamp)
+        case Transferring(), Locate(to) if to == dataset.at:
+            return dataset
+        case Transferring(), NodeConfirms():
+            return dataset
     if dataset.kind is DatasetKind.DIRECTORY:
         return _advance_directory(dataset, event)
     return _advance_resource(dataset, event)
@@ -87,6 +101,18 @@ def _advance_resource(dataset: Dataset, event: DatasetEvent) -> Dataset:
         case Claimed(), NodeConfirms():
             return replace(dataset, state=Active(), stamp=None)
     return dataset
+
+
+def _end_transfer(dataset: Dataset, holder: DataOrigin, stamp: str) -> Dataset:
+    """Return the dataset as active if `holder` is its location, and otherwise as awaiting a manual copy."""
+    at = dataset.at or holder
+    if (at.node, at.location.rstrip("/")) == (holder.node, holder.location.rstrip("/")):
+        return replace(dataset, state=Active(), expected=dataset.generation, stamp=None)
+    if dataset.kind is DatasetKind.DIRECTORY:
+        return replace(dataset, state=Moving(holder))
+    return replace(
+        dataset, state=Moving(holder, (holder,)), expected=None, stamp=ProviderReturn(at.location, stamp)
+    )
 
 
 def _locate_directory(dataset: Dataset, event: Locate) -> Dataset:

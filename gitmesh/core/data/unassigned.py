@@ -46,6 +46,7 @@ def with_unassigned(before: Record, after: Record) -> Record:
         if id_ not in after.assignments
     }
     orphaned = {each.as_ for each in (*after.orphans.values(), *after.purging.values())}
+    orphaned |= {each.spec.as_ for each in after.transfers.values()}
     orphaned -= {each.as_ for each in after.assignments.values()}
     return replace(
         after,
@@ -126,7 +127,7 @@ class _Reassignment(Struct, frozen=True, kw_only=True):
         latest = dataset.source
         if latest is None:
             return dataset
-        copies = [DataOrigin(each.node, each.where) for each in self.record.orphans.values()]
+        copies = [each.at for each in self.record.orphans.values()]
         if latest in copies and not is_same_path(latest, target.node, target.location):
             return dataset
         exists = any(is_same_path(copy, at.node, at.location) for copy in copies for at in (latest, target))

@@ -117,6 +117,9 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             gitmesh=mesh.gitmesh,
             remotes=build_remotes_spec(resolution, name) if can_read(resolution.formats, V0_3) else None,
             backup=backups.get(name),
+            transfers={
+                id_: each.spec for id_, each in resolution.record.transfers.items() if name in each.spec.nodes
+            },
         )
         declarations[name] = _with_hole_specs(resolution, bare)
     return declarations
@@ -434,11 +437,12 @@ def _build_consumer_spec(resolution: Resolution, provision: Provision, client: B
         moved=client.contract.keeps_content
         and can_read(resolution.formats, V0_2)
         and (read_resource(entry, requirement.name).is_claimed_copy or consumer.was_copied(requirement.name)),
-        awaits=requirement.name in (*entry.data_at, *consumer.awaited) and _adapter_name(provision) in COPIED,
+        awaits=requirement.name in (*entry.data_at, *entry.transferring, *consumer.awaited)
+        and _adapter_name(provision) in COPIED,
         # Until the move is confirmed, the provider may never have had the data; `moved` already prevents an
         # empty start.
         had=None
-        if read_resource(entry, requirement.name).is_claimed_copy
+        if read_resource(entry, requirement.name).is_claimed_copy or requirement.name in entry.transferring
         else entry.had.get(requirement.name),
     )
 

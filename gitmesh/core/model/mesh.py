@@ -424,6 +424,16 @@ class SourceDatabase(Struct, frozen=True):
         return f"{self.container} on {self.node}"
 
 
+class RestoreRequest(Struct, frozen=True):
+    """A request to replace an assignment's data with a restore point (`schemas/assignment.json`)."""
+
+    point: str
+    request: int
+    generation: int = 1
+    taken: str = ""
+    only: tuple[str, ...] = ()
+
+
 class Assignment(Struct, frozen=True, dict=True):
     """A module on a node, with the operator's settings. `spread` names the spread that created it."""
 
@@ -444,6 +454,7 @@ class Assignment(Struct, frozen=True, dict=True):
     """The requirements whose data is confirmed as moved and upgraded, or True for all (G8)."""
     from_: Mapping[str, SourceDatabase] = field(default_factory=dict)
     """The external database to import, by requirement (G8)."""
+    restore: RestoreRequest | None = None
 
     @cached_property
     def id(self) -> str:

@@ -11,6 +11,7 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.transfer import Transfer
 
 
 class DataOrigin(Struct, frozen=True):
@@ -78,6 +79,7 @@ class AssignmentRecord(Struct, frozen=True):
     Moves:
 
     - `moving`, `data_at`: the path or provider that still has the data.
+    - `transferring`: the requirements that an automatic transfer is delivering.
     - `leaving`: the previous provider.
     - `awaited`: the external container whose database has not been copied yet.
     - `moved`: the assignment's `moved` setting, which applies to one move.
@@ -128,6 +130,7 @@ class AssignmentRecord(Struct, frozen=True):
     unused: tuple[str, ...] = ()
     upgrades: Mapping[str, UpgradeAttempt] = field(default_factory=dict)
     not_started: bool = False
+    transferring: tuple[str, ...] = ()
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""
@@ -152,6 +155,22 @@ class Orphan(Struct, frozen=True):
     versions: Mapping[str, str] = field(default_factory=dict)
     gone: bool = False
 
+    @property
+    def at(self) -> DataOrigin:
+        return DataOrigin(self.node, self.where)
+
+
+class RecordedTransfer(Struct, frozen=True):
+    """A transfer without a receipt. `origins` and `targets` are each part's copy before and after it."""
+
+    spec: Transfer
+    origins: Mapping[str, Orphan]
+    targets: Mapping[str, Orphan]
+
+    @property
+    def copies(self) -> tuple[Orphan, ...]:
+        return (*self.origins.values(), *self.targets.values())
+
 
 class PurgedResource(Struct, frozen=True):
     """A purged resource that a backup could bring back. `to` is the ID of its former requirement."""
@@ -173,6 +192,8 @@ class Record(Struct, frozen=True):
     - `unassigned`: by identity, the state needed to reassign a service (`core.data.unassigned`).
     - `renamed`: the keys of renamed nodes (`core.resolve.node_renames`).
     - `purged`: recently purged resources by provider identity, oldest first.
+    - `transfers`, `next_transfer`: the open transfers by ID, and the number of the next one.
+    - `restored`: by identity, the last restore request that was consumed.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
     """
 
@@ -188,6 +209,14 @@ class Record(Struct, frozen=True):
     renamed: Mapping[str, str] = field(default_factory=dict)
     purged: Mapping[str, tuple[PurgedResource, ...]] = field(default_factory=dict)
     backups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    transfers: Mapping[str, RecordedTransfer] = field(default_factory=dict)
+    next_transfer: int = 1
+    restored: Mapping[str, int] = field(default_factory=dict)
+
+    def transfers_of(self, identity: str) -> list[RecordedTransfer]:
+        """Return an application's open transfer, if any, followed by its reversal."""
+        found = (each for each in self.transfers.values() if each.spec.as_ == identity)
+        return sorted(found, key=lambda each: each.spec.undoes)
 
     def of(self, assignment: str) -> AssignmentRecord:
         """Return the record of `assignment`, or an empty record if it is new."""

@@ -96,6 +96,8 @@ class Code(StrEnum):
     IDENTITY_CHANGED = "identity-changed"
     MOVE_UNSAID = "move-unsaid"
     MOVED_LEFTOVER = "moved-leftover"
+    TRANSFER_PENDING = "transfer-pending"
+    RESTORE_REFUSED = "restore-refused"
     UPGRADE_UNSAID = "upgrade-unsaid"
     SECRET_UNFIT = "secret-unfit"  # noqa: S105 - not a secret
     ORPHAN_FOUND = "orphan-found"

@@ -27,13 +27,14 @@ class Storage(StrEnum):
 class Endpoint(Struct, frozen=True):
     """A source or target on `node`. `location` is a path, a database name or a restore point's ID.
 
-    A database also has the assignment ID of its `provider`.
+    A database also has the assignment ID of its `provider`, and a point its repository's `generation`.
     """
 
     kind: Storage
     node: str
     location: str
     provider: str = ""
+    generation: int = 0
 
     @property
     def is_live(self) -> bool:
@@ -85,6 +86,20 @@ class Transfer(Struct, frozen=True, kw_only=True):
         """Return the node that decides the outcome, which is where the application will run."""
         return node_of(self.assignment)
 
+    @property
+    def data_nodes(self) -> set[str]:
+        """Return the nodes that store or write the data, without which the transfer cannot complete."""
+        ends = (end.node for part in self.parts for end in (part.source, part.target))
+        return {self.leader, node_of(self.writer or self.assignment), *ends}
+
+    @property
+    def is_move(self) -> bool:
+        """Return whether the data arrives unchanged, unlike in an upgrade or a restore."""
+        return not (self.has_source(Storage.CLUSTER) or self.has_source(Storage.POINT))
+
+    def has_source(self, kind: Storage) -> bool:
+        return any(part.source.kind is kind for part in self.parts)
+
 
 class TransferPhase(StrEnum):
     """The last step that a participant has completed, in order. The last three are outcomes."""
@@ -125,6 +140,11 @@ class TransferProgress(Struct, frozen=True, kw_only=True):
     error: str = ""
     offer: Offer | None = None
     kept: Mapping[str, str] = field(default_factory=dict)
+
+
+def restore_id(identity: str, request: int) -> str:
+    """Return the ID of the transfer that carries out an application's numbered restore request."""
+    return f"{identity}-r{request}"
 
 
 def replaced_paths(location: str, transfer: str) -> tuple[str, str]:

@@ -29,6 +29,7 @@ from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
+from gitmesh.core.resolve.transfer_checks import check_restores, check_transfers
 from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
 
 
@@ -214,4 +215,6 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_fixed_secrets,
     check_removals,
     check_data,
+    check_transfers,
+    check_restores,
 )

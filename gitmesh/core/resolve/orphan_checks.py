@@ -47,7 +47,7 @@ def _fresh_on_orphan_refusal(mesh: Mesh, id_: str, each: ReclaimedOrphan) -> Ref
 
 def _belongs_to_other_identity(entry: AssignmentRecord, each: ReclaimedOrphan) -> bool:
     """Return whether a move would mix the entry's data with the orphan of another identity."""
-    return each.requirement in entry.moving and each.orphan.as_ not in ("", entry.as_)
+    return each.requirement in (*entry.moving, *entry.transferring) and each.orphan.as_ not in ("", entry.as_)
 
 
 def _occupied_target_refusal(mesh: Mesh, id_: str, each: ReclaimedOrphan, as_: str) -> Refusal:
@@ -86,6 +86,7 @@ def _check_ignored_orphans(
             for name, each in orphans_of(known, id_).items()
             if name in (entry.places if each.kind == "directory" else entry.resources)
             and (id_, name) not in reused
+            and name not in entry.transferring
             and not assignment.is_fresh(name)
         }
         if empty:
@@ -150,7 +151,11 @@ def check_older_copies(
             mesh.assignments[each.assignment],
         )
         left = before.unassigned.get(entry.as_)
-        if left is None or name in (*entry.moving, *entry.data_at) or each.assignment in before.assignments:
+        if (
+            left is None
+            or name in (*entry.moving, *entry.data_at, *entry.transferring)
+            or each.assignment in before.assignments
+        ):
             continue
         origin, last = left.moving.get(name), None
         if name in entry.places and origin and not is_same_path(origin, assignment.node, entry.places[name]):

@@ -18,6 +18,7 @@ from gitmesh.core.data.orphans import (
     update_orphans,
     with_purged,
 )
+from gitmesh.core.data.receipts import drop_dead_transfers
 from gitmesh.core.data.renames import apply_node_renames, follow_moves, successors
 from gitmesh.core.data.requirements import is_fixed_secret
 from gitmesh.core.data.unassigned import (
@@ -67,6 +68,7 @@ from gitmesh.core.resolve.requirement_renames import (
 from gitmesh.core.resolve.resolution_draft import Demand, ResolutionDraft
 from gitmesh.core.resolve.seats import assign_seats, recorded_holders
 from gitmesh.core.resolve.spread import merge_spread_refusals
+from gitmesh.core.resolve.transfers import TransferDecisions, decide_transfers
 from gitmesh.core.resolve.undeclared_moves import (
     assume_moves,
     suspected_moves,
@@ -109,6 +111,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
     stage refuses only the values that it cannot produce and continues, so one run reports every mistake
     (B10). `CHECKS` then validates the values.
     """
+    record = drop_dead_transfers(mesh, record)
     # Apply renames and moves first, or a moved assignment would look like a removal and an addition.
     mesh, node_refusals = check_renamed_nodes(mesh, record)
     mesh, renamed_record, names, move_refusals = _follow_moves(mesh, record)
@@ -124,10 +127,12 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
 
     entries = _build_record_entries(mesh, demand, bindings, ports, secrets)
     baseline = _baseline_record(mesh, renamed_record, entries)
-    next_record, reclaimed = _next_record(
+    decided, reclaimed = _next_record(
         mesh, record, renamed_record, baseline=baseline, names=names, holders=holders, entries=entries
     )
-    versioned, version_refusals = with_versions(mesh, renamed_record, next_record, reclaimed, formats)
+    versioned, version_refusals = with_versions(
+        mesh, renamed_record, decided.record, reclaimed, formats, converted=decided.converted
+    )
     on_todays_nodes = apply_node_renames(mesh, record)
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
@@ -146,7 +151,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         secrets=secrets,
         entries=entries,
         baseline=baseline,
-        next_record=next_record,
+        next_record=decided.record,
         taken_up=reclaimed,
     )
     stage_refusals = [
@@ -157,6 +162,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         *local_refusals,
         *provider_refusals,
         *version_refusals,
+        *decided.refusals,
     ]
     refusals = [*stage_refusals, *folder_refusals, *(each for check in CHECKS for each in check(draft))]
     return Resolution(
@@ -389,8 +395,8 @@ def _next_record(
     names: Mapping[str, str],
     holders: Mapping[str, str],
     entries: Mapping[str, AssignmentRecord],
-) -> tuple[Record, dict[str, ReclaimedOrphan]]:
-    """Return the next record and the reclaimed orphans by ID.
+) -> tuple[TransferDecisions, dict[str, ReclaimedOrphan]]:
+    """Return the next record with its transfers, and the reclaimed orphans by ID.
 
     `recorded` is the last record as stored, and `before` is that record after the renames in `names`.
     """
@@ -406,7 +412,8 @@ def _next_record(
         formats=release_to_record(formats),
         renamed=renamed_nodes(mesh) if update.tracks_data else {},
     )
-    record, taken = update_orphans(
-        mesh, before, current, orphans_in_transit(apply_node_renames(mesh, recorded), names)
-    )
-    return with_stamps(mesh, baseline, with_purged(mesh, before, record), taken), taken
+    stored = apply_node_renames(mesh, recorded)
+    decided = decide_transfers(mesh, stored, before, current)
+    record, reclaimed = update_orphans(mesh, before, decided.record, orphans_in_transit(stored, names))
+    record = with_stamps(mesh, baseline, with_purged(mesh, before, record), reclaimed)
+    return replace(decided, record=record), reclaimed

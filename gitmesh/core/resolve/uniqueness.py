@@ -113,12 +113,14 @@ def check_vacated_places(draft: ResolutionDraft) -> Iterator[Refusal]:
     This applies only from 0.2.0 formats, because `audit` must still resolve the deploys of 0.1.0.
     """
     entries = {**draft.record.assignments, **draft.next_record.assignments}  # includes removed assignments
-    left = [(id_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
+    left = [(id_, entry.as_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
+    copies = (copy for each in draft.next_record.transfers.values() for copy in each.copies)
+    left += [(each.assignment, each.as_, each.requirement, each.at) for each in copies if not each.contract]
     by_node = _directories_by_node(draft) if left and can_read(draft.formats, V0_2) else {}
-    for id_, name, origin in left:
+    for id_, identity, name, origin in dict.fromkeys(left):
         old = origin.location.rstrip("/") + "/"
         for place, new in by_node.get(origin.node, ()):
-            is_another = identity_of(new.consumer, None) != entries[id_].as_ and new.consumer.id != id_
+            is_another = identity_of(new.consumer, None) != identity and new.consumer.id != id_
             if (
                 (place.startswith(old) or old.startswith(place))
                 and is_another

@@ -8,7 +8,7 @@ The record stores the data's version, so a revert is checked like any other chan
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record, UpgradeAttempt
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.transfer import Storage
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.bindings import default_place
 from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
@@ -260,6 +261,11 @@ def versions_to_migrate(module: Module, entry: AssignmentRecord, record: Record)
                     and compare_versions(version, entry.versions[name])
                 ):
                     found[directory] = version
+            for transfer in record.transfers_of(entry.as_):
+                for part in transfer.spec.parts:
+                    version = transfer.origins[part.name].versions.get(name, entry.versions[name])
+                    if part.source.kind is Storage.CLUSTER and version != entry.versions[name]:
+                        found[part.name] = version
     return found
 
 
@@ -271,14 +277,23 @@ def _newest_orphan_versions(record: Record, as_: str, directory: str) -> Mapping
 
 
 def with_versions(
-    mesh: Mesh, before: Record, after: Record, taken: Mapping[str, ReclaimedOrphan], formats: str
+    mesh: Mesh,
+    before: Record,
+    after: Record,
+    taken: Mapping[str, ReclaimedOrphan],
+    formats: str,
+    *,
+    converted: Collection[str],
 ) -> tuple[Record, list[Refusal]]:
     """Return `after` with data versions recorded, and refusals for images that cannot use their data.
 
-    Formats before 0.2.0 store no versions. The first newer record takes them from the modules.
+    Formats before 0.2.0 store no versions. The first newer record takes them from the modules. A transfer
+    gives the `converted` assignments data of their images' versions.
     """
     before = _apply_container_renames(mesh, before, after)
-    changes = list(version_changes(mesh, before, after, taken))
+    changes = [
+        each for each in version_changes(mesh, before, after, taken) if each.assignment.id not in converted
+    ]
     refused = list(_upgrade_refusals([each for each in changes if each.is_refused]))
     if not can_read(formats, V0_2):
         orphans, purging = without_versions(after.orphans), without_versions(after.purging)
@@ -290,7 +305,7 @@ def with_versions(
         assignment = mesh.assignments[id_]
         versions = by_module[assignment.module]
         if versions and (entry.places or entry.resources):
-            tracked = before.of(id_).versions and _tracks_attempts(after, entry)
+            tracked = before.of(id_).versions and _tracks_attempts(after, entry) and id_ not in converted
             assignments[id_] = replace(
                 entry,
                 versions=versions,
@@ -541,7 +556,9 @@ def upgrade_steps(
                     new, _writable_directories(new.modules[assignment.module], container), entry
                 )
                 migrates = can_read_data(previous, has, container.upgrade)
-                if not migrates and _newly_moved(assignment, earlier, data):
+                if after.restored.get(entry.as_) != before.restored.get(entry.as_):
+                    outcome = "the restore point replaces the data"
+                elif not migrates and _newly_moved(assignment, earlier, data):
                     outcome = f"`moved` confirms that the data is already at version {has}"
                 else:
                     outcome = _describe_migration(container, entry, assignment, previous, has)
@@ -555,6 +572,8 @@ def _describe_migration(
     container: Container, entry: AssignmentRecord, assignment: Assignment, old: str, new: str
 ) -> str:
     if container.upgrade is not None and container.upgrade.manual:
+        if entry.transferring:
+            return f"automatically; the data of version {old} is kept until it is purged"
         nodes = {each.node for each in entry.moving.values()}
         outcome = "keeps running" if nodes == {assignment.node} else "is stopped, and the service is down"
         if (

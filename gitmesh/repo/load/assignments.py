@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
+from gitmesh.core.model.codec import decode
 from gitmesh.core.model.mesh import (
     Assignment,
     Contract,
@@ -20,6 +21,7 @@ from gitmesh.core.model.mesh import (
     Node,
     ProviderKind,
     Requirement,
+    RestoreRequest,
     SourceDatabase,
     ValueLayers,
 )
@@ -73,6 +75,7 @@ def read_assignment(
         fresh=_bool_or_names(settings.get("fresh", False)),
         moved=_bool_or_names(settings.get("moved", False)),
         from_={name: _read_source(each) for name, each in settings.get("from", {}).items()},
+        restore=decode(RestoreRequest, settings["restore"]) if "restore" in settings else None,
     )
 
 

@@ -10,7 +10,7 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.data.confirmations import apply_confirmations
+from gitmesh.core.data.confirmations import apply_confirmations, unconfirmed_moves
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
@@ -19,6 +19,9 @@ from tests.cases.test_cases import HERE, mesh_files
 
 NODES = ("athens", "delphi", "sparta")
 BASE = {path: blob.decode() for path, blob in mesh_files(HERE / "resolved/the-base").items()}
+for _node in NODES:
+    _key = _node.ljust(42, "A")
+    BASE[f"nodes/{_node}.yaml"] += f"keys: {{sign: 'ed25519:{_key}A=', seal: 'x25519:{_key}E=', epoch: 1}}\n"
 
 
 class Commit(Struct, frozen=True):
@@ -123,12 +126,8 @@ def edit(random: Random, commit: Commit, record: Record) -> tuple[str, Commit]:
 
 
 def possible_facts(record: Record) -> list[str]:
-    facts = set(record.purging)
-    for id_, entry in record.assignments.items():
-        facts |= {
-            *entry.ran_as,
-            *(f"{id_}.{name}" for name in (*entry.leaving, *entry.moving, *entry.unconfirmed)),
-        }
+    stopped = (id_ for entry in record.assignments.values() for id_ in entry.ran_as)
+    facts = {*record.purging, *stopped, *unconfirmed_moves(record)}
     return sorted(facts) if record.formats else []
 
 
@@ -141,6 +140,11 @@ def history(seed: int, release: str, length: int = 25) -> Iterator[HistoryStep]:
             record = apply_confirmations(
                 record, [each for each in possible_facts(record) if random.random() < 0.8]
             )
+        before = record
+        if random.random() < 0.5:
+            outcomes = {False: "done", True: random.choice(["done", "cancelled"])}
+            receipts = [f"{id_}:{outcomes[each.spec.cancelled]}" for id_, each in record.transfers.items()]
+            record = apply_confirmations(record, receipts)
         commit = deployed[-1]
         if random.random() < 0.7:
             commit = replace(commit, fresh=False, moved=False, server_moved=False, purges=())
@@ -153,7 +157,7 @@ def history(seed: int, release: str, length: int = 25) -> Iterator[HistoryStep]:
                 replace(random.choice(deployed[-3:-1] or deployed), athens=commit.athens),
             )
         resolution = resolve(load_commit(commit), record)
-        yield HistoryStep(action, commit, record, resolution)
+        yield HistoryStep(action, commit, before, resolution)
         if not resolution.refusals:
             record = resolution.record
             deployed.append(commit)

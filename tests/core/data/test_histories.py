@@ -19,7 +19,8 @@ def copy_key(node: str, location: str) -> tuple[str, str]:
 
 
 def copies_in_use(record: Record) -> set[tuple[str, str]]:
-    return {
+    in_transfer = (copy for each in record.transfers.values() for copy in each.copies)
+    return {copy_key(each.node, each.where) for each in in_transfer} | {
         copy_key(at.node, at.location)
         for id_, entry in record.assignments.items()
         for name, dataset in read_datasets(entry, node_of(id_)).items()
@@ -32,7 +33,7 @@ def orphaned_copies(*groups) -> set[tuple[str, str]]:
     return {copy_key(each.node, each.where) for orphans in groups for each in orphans.values()}
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0"])
 @pytest.mark.parametrize("seed", range(8))
 def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) -> None:
     for step in history(seed, release):
@@ -42,8 +43,14 @@ def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) ->
         used, orphaned = copies_in_use(after), orphaned_copies(after.orphans, after.purging)
         assert copies_in_use(before) | orphaned_copies(before.orphans) <= used | orphaned
         assert used.isdisjoint(orphaned)
-        assert after.purging.keys() <= {*before.orphans, *before.purging} & {*step.commit.purges}
+        assert after.purging.keys() <= {*step.commit.purges}
         for id_, entry in (*after.assignments.items(), *after.unassigned.items()):
             assert write_datasets(entry, read_datasets(entry, node_of(id_))) == entry
+        for entry in after.assignments.values():
+            transfers = after.transfers_of(entry.as_)
+            assert sum(not each.spec.cancelled for each in transfers) <= 1
+            assert {*entry.transferring} <= {name for each in transfers for name in each.origins}
         if after.formats == after.gitmesh:
-            assert resolve(step.resolution.mesh, after).record == after
+            again = resolve(step.resolution.mesh, after)
+            assert (again.record.assignments, again.record.transfers) == (after.assignments, after.transfers)
+            assert not again.refusals

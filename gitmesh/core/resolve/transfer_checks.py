@@ -1,0 +1,92 @@
+"""Refuse invalid restore requests, and changes to anything that an open transfer depends on (G8)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.core.data.orphans import is_trusted
+from gitmesh.core.data.receipts import pending_restore
+from gitmesh.core.model.format_versions import V0_3, can_read, release_needed
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
+from gitmesh.core.model.transfer import Transfer
+from gitmesh.core.resolve.backups import exclusions, is_application, sql_requirements
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+
+def restorable_data(mesh: Mesh, record: Record, id_: str) -> list[str]:
+    """Return the assignment's directories and databases that backups cover."""
+    if mesh.backup is None or not is_application(mesh, id_):
+        return []
+    names = (*record.of(id_).places, *sql_requirements(mesh, record, id_))
+    return sorted(name for name in names if exclusions(mesh, id_, name) is not None)
+
+
+def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse new restore requests that no node could carry out."""
+    mesh = draft.mesh
+    for assignment in draft.demand.assignments:
+        if (request := pending_restore(draft.record, assignment)) is None:
+            continue
+        id_, at = assignment.id, assignment.at.child("restore")
+        if not can_read(draft.formats, V0_3):
+            yield release_needed(id_, "the assignment requests a restore", at, mesh.gitmesh, V0_3)
+            continue
+        covered = restorable_data(mesh, draft.next_record, id_)
+        if mesh.backup is None:
+            problem = "mesh.yaml has no `backup` setting"
+        elif not covered:
+            problem = "application backups cover none of its data"
+        elif unknown := [name for name in request.only if name not in covered]:
+            problem = f"`{unknown[0]}` is not a directory or database that backups cover"
+        elif request.generation > len(draft.record.backups.get(draft.entries[id_].as_, ())):
+            problem = f"it has no backups of generation {request.generation}"
+        else:
+            continue
+        fixes = (
+            Fix("list the available restore points", "gitmesh backup list"),
+            drop_fix("or remove `restore`"),
+        )
+        yield Refusal(
+            Code.RESTORE_REFUSED, id_, f"the assignment cannot be restored: {problem}", at, answers=fixes
+        )
+
+
+def check_transfers(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse older formats, renamed participants, and moved or removed providers during a transfer."""
+    mesh, transfers = draft.mesh, draft.next_record.transfers
+    if not can_read(draft.formats, V0_3):
+        for each in draft.record.transfers.values():
+            yield transfer_pending_refusal(each.spec, "mesh", At("mesh.yaml", ("gitmesh",)))
+    busy = {each.spec.assignment for each in transfers.values()}
+    for id_, transfer in sorted(transfers.items()):
+        spec, participants = transfer.spec, draft.record.transfers.get(id_, transfer).spec.nodes
+        if spec.undoes in transfers:
+            continue  # the reverted transfer has the same nodes and providers
+        for node in mesh.nodes.values():
+            if node.was in participants:
+                yield transfer_pending_refusal(spec, f"node {node.name}", node.at.child("was"))
+        ends = (end for part in spec.parts for end in (part.source, part.target))
+        for provider in sorted({end.provider for end in ends if end.provider and is_trusted(mesh, end.node)}):
+            if provider in busy or provider not in mesh.assignments:
+                assignment = mesh.assignments.get(spec.assignment)
+                yield transfer_pending_refusal(
+                    spec, provider, assignment.at if assignment else At("mesh.yaml")
+                )
+
+
+def transfer_pending_refusal(transfer: Transfer, subject: str, at: At) -> Refusal:
+    return Refusal(
+        Code.TRANSFER_PENDING,
+        subject,
+        f"this change conflicts with the data transfer of {transfer.assignment}, which no deploy has "
+        "recorded as finished",
+        at,
+        answers=(
+            Fix(
+                "wait for the transfer and the next deploy, run `git fetch`, and try again", "gitmesh status"
+            ),
+            Fix("or first cancel the transfer by reverting the commit that started it"),
+        ),
+    )
