@@ -213,17 +213,20 @@ def _print_next_steps(folder: Path, options: InitOptions) -> None:
         genesis += ["--operator", str(each.absolute())]
     genesis += [] if options.threshold is None else ["--threshold", str(options.threshold)]
     click.echo(f"created the mesh `{options.name}` in {folder}\nnext, in that directory:")
-    click.echo("  git init --object-format=sha1 -b main && git add -A && git commit -m 'a new mesh'")
-    click.echo(f"  git remote add origin {shlex.quote(options.origin)} && git push -u origin main")
-    click.echo(f"then create the first keys, as root in a clone on {options.node}:")
-    click.echo(f"  {shlex.join(genesis)}")
+    commit = "  git init --object-format=sha1 -b main && git add -A && git commit -m 'a new mesh'"
     if options.forge == "bare":
+        click.echo(commit)
+        click.echo(f"  git remote add origin {shlex.quote(options.origin)} && git push -u origin main")
+        click.echo(f"then create the first keys, as root in a clone on {options.node}:")
+        click.echo(f"  {shlex.join(genesis)}")
         click.echo("on the git host, install the hooks (see docs/how-to/bare-repository.md):")
         click.echo(f"  copy {asset('hooks')}/pre-receive and post-receive into the bare repository's hooks")
     else:
         click.echo(
-            "then protect main and create the mailbox with Actions disabled (see docs/how-to/git-hosts.md):"
+            f"  {shlex.join(genesis)} --on root@HOST --keys ~/{options.name}-keys  # HOST is {options.node}"
         )
-        click.echo("  gitmesh forge setup URL")
+        click.echo(commit)
+        click.echo("then create and protect the repository, and a mailbox with Actions disabled:")
+        click.echo("  gitmesh forge setup WEB_URL  # see docs/how-to/git-hosts.md")
     if options.controller == "ci":
         click.echo("store the controller key in CI as GITMESH_DEPLOY_KEY (see docs/how-to/ci.md)")

@@ -13,7 +13,8 @@ jobs:
     runs-on: __RUNNER__
     timeout-minutes: 10
     env:
-      REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
+      SERVER: ${{ github.server_url }} # may end with a slash
+      REPOSITORY: ${{ github.repository }}
       BASE: ${{ github.base_ref }}
     steps:
       - name: Check out the merge result
@@ -22,7 +23,7 @@ jobs:
         # The forge provides the pull request's head, not its merge. The deploy branch records ports and data locations.
         run: |
           git init --quiet --object-format=sha1 .
-          git remote add origin "$REPOSITORY.git"
+          git remote add origin "${SERVER%/}/$REPOSITORY.git"
           git -c credential.helper= -c credential.helper='!f() { echo username=job; echo "password=$JOB_TOKEN"; }; f' \
             fetch --quiet origin '+refs/heads/*:refs/remotes/origin/*' "$GITHUB_REF"
           git checkout --quiet --detach "$GITHUB_SHA"
@@ -44,6 +45,7 @@ jobs:
           status=0
           sh .__KIND__/check.sh text markdown "${BASE:+refs/remotes/origin/$BASE}" || status=$?
           if [ -n "$NUMBER" ]; then
-            gitmesh forge comment "$REPOSITORY" "$NUMBER" comment.md --forge __KIND__ --commit "$GITHUB_SHA" || true
+            gitmesh forge comment "${SERVER%/}/$REPOSITORY" "$NUMBER" comment.md \
+              --forge __KIND__ --commit "$GITHUB_SHA" || true
           fi
           exit "$status"
