@@ -2,27 +2,34 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import sys
+import zipfile
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote_plus
 
 import pytest
 from ruamel.yaml import YAML
 
+from gitmesh.app.ci.files import TEMPLATES, ci_files
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
+from tests.ci import changes
 from tests.ci.launchers import write_wheel
+from tests.forge.mock_forges import TOKEN, MockForge, running_mock
 from tests.real import PROJECT, require
 from tests.world import World, git
 
 pytestmark = pytest.mark.system
 
-TEMPLATE = PROJECT / "mesh-repo-template/.github/workflows"
 OURS = PROJECT / ".github/workflows"
-WORKFLOWS = [*sorted(TEMPLATE.glob("*.yml")), *sorted(OURS.glob("*.yml"))]
+WORKFLOWS = [*sorted(TEMPLATES.glob("github-*.yml")), *sorted(OURS.glob("*.yml"))]
 PINNED = {
     "actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1": "v7.0.1",
     "actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97": "v7.0.0",
@@ -83,7 +90,7 @@ def test_a_linter_finds_nothing(linter: tuple[str, ...], tmp_path: Path) -> None
 
 @pytest.mark.rule("F5", "S62")
 def test_row_62_pull_request_jobs_have_no_secrets_or_write_access() -> None:
-    for file in TEMPLATE.glob("*.yml"):
+    for file in TEMPLATES.glob("github-*.yml"):
         workflow = YAML(typ="safe").load(file.read_text())
         text = file.read_text()
         assert workflow["permissions"] == {}, "nothing by default"
@@ -108,7 +115,7 @@ def test_every_action_is_pinned_to_a_release_that_github_still_runs() -> None:
 
 @pytest.mark.rule("F5")
 def test_deploy_runs_serially_on_main_and_on_a_schedule() -> None:
-    workflow = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    workflow = YAML(typ="safe").load((TEMPLATES / "github-deploy.yml").read_text())
     assert workflow["on"]["push"] == {"branches": ["main"]}
     assert len(workflow["on"]["schedule"]) == 1
     assert workflow["concurrency"] == {"group": "deploy", "cancel-in-progress": False}
@@ -130,7 +137,8 @@ class Runner:
 
     def run(self, event: str, workflow: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run one workflow for an event."""
-        upload = "actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f"
+        text = (self.world.mesh / ".github/workflows" / workflow).read_text()
+        uploads = re.findall(r"actions/upload-artifact@\w+", text)
         return subprocess.run(
             [
                 *(
@@ -142,12 +150,15 @@ class Runner:
                     "--no-cache-server",
                 ),
                 *("-P", "ubuntu-latest=-self-hosted"),
-                *("--local-repository", f"{upload}={self.folder / 'keep'}"),
+                *(f"--local-repository={each}={self.folder / 'keep'}" for each in uploads),
+                "--container-daemon-socket=-",
+                "--secret=GITHUB_TOKEN=unused",  # otherwise, act asks gh for the developer's token
                 *("--var", f"GITMESH_ORIGIN={self.world.origin}"),
                 *("--env", f"KEPT={self.folder / 'kept.md'}"),
                 *arguments,
             ],
             cwd=self.world.mesh,
+            env=changes.runner_environment(),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -163,10 +174,10 @@ class Runner:
 @pytest.fixture
 def runner(tmp_path: Path) -> Runner:
     tool("act")
-    (tmp_path / "world").mkdir()
     (tmp_path / "keep").mkdir()
     (tmp_path / "keep/action.yml").write_text(FAKE_UPLOAD_ACTION)
-    world = World.begin(tmp_path / "world")
+    world = changes.mesh_with_ci(tmp_path / "world", "github", deploy=True)
+    # A wheel without dependencies saves time. One test reverts this commit to install the real one.
     world.write(".github/requirements.txt", f"gitmesh @ {write_wheel(tmp_path).as_uri()}\n")
     world.commit_push("the gitmesh that this mesh runs")
     return Runner(world, tmp_path)
@@ -203,11 +214,55 @@ def test_invalid_pull_request_gets_annotations_and_a_comment(runner: Runner) -> 
 
 @pytest.mark.real
 @pytest.mark.rule("F5", "G2")
-def test_valid_pull_request_gets_a_plan(runner: Runner) -> None:
+def test_committed_wheel_is_installed_and_plans_a_pull_request(runner: Runner) -> None:
+    git(runner.world.mesh, "revert", "--no-edit", "HEAD")
     runner.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     result = pull_request(runner)
     assert result.returncode == 0, result.stdout
     assert "gitea@athens" in runner.kept()
+
+
+@pytest.mark.real
+@pytest.mark.rule("A2")
+def test_pull_request_must_pass_the_lint(runner: Runner) -> None:
+    changes.hard_code_a_domain(runner.world)
+    assert pull_request(runner).returncode != 0
+    assert "refused[name-written-out]" in runner.kept()
+
+
+@pytest.mark.real
+def test_missing_key_fails_the_deploy_only_after_genesis(runner: Runner) -> None:
+    result = runner.run("push", "deploy.yml")
+    assert result.returncode != 0 and re.search("::error::.*GITMESH_DEPLOY_KEY", result.stdout), result.stdout
+    shutil.rmtree(runner.world.mesh / "trust")
+    assert runner.run("push", "deploy.yml").returncode == 0
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
+def test_workflows_of_earlier_releases_keep_working(runner: Runner, release: str) -> None:
+    world, secrets = runner.world, runner.folder / "secrets"
+    shutil.copytree(
+        Path(__file__).parent / "released" / release, world.mesh / ".github/workflows", dirs_exist_ok=True
+    )
+    (world.mesh / ".vars").write_text(f"GITMESH_SOURCE={write_wheel(runner.folder).as_uri()}\n")
+    world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
+    result = pull_request(runner)
+    assert result.returncode == 0 and "gitea@athens" in runner.kept(), result.stdout
+    secrets.write_text(f"GITMESH_DEPLOY_KEY={(world.root('delphi') / CONTROLLER_KEY).read_text()}")
+    result = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
+    secrets.unlink()
+    assert result.returncode == 0 and "refs/heads/deploy" in world.refs(), result.stdout
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("kind", ["gitea", "forgejo"])
+def test_workflow_matches_the_actions_schema(kind: str, tmp_path: Path) -> None:
+    (tmp_path / "check.yml").write_bytes(ci_files(kind).files[f".{kind}/workflows/check.yml"])
+    result = run(
+        tool("check-jsonschema"), "--builtin-schema", "vendor.github-workflows", tmp_path / "check.yml"
+    )
+    assert result.returncode == 0, result.stdout
 
 
 @pytest.mark.real
@@ -258,7 +313,7 @@ def test_main_is_deployed(runner: Runner, monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.parametrize("mailbox", ["", "a-token", "an ssh key"])
 def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
     """Runs the step's script with fake programs that print their inputs."""
-    workflow = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    workflow = YAML(typ="safe").load((TEMPLATES / "github-deploy.yml").read_text())
     (script,) = [step["run"] for step in workflow["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
     (tmp_path / "bin").mkdir()
     for name, does in {
@@ -301,7 +356,7 @@ def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
 @pytest.mark.rule("G1", "F5")
 def test_deploy_workflow_has_a_restored_input(tmp_path: Path) -> None:
     """Only CI has the controller key, so `--restored` cannot be run elsewhere."""
-    workflow = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    workflow = YAML(typ="safe").load((TEMPLATES / "github-deploy.yml").read_text())
     assert workflow["on"]["workflow_dispatch"]["inputs"]["restored"]["type"] == "boolean"
     (deploy,) = [step for step in workflow["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
     assert deploy["env"]["RESTORED"] == "${{ inputs.restored && 'yes' || '' }}"
@@ -330,54 +385,53 @@ def test_a_main_that_does_not_resolve_fails_the_deploy_and_changes_nothing(runne
     assert runner.world.refs("refs/gitmesh/node/") == before
 
 
-GH = """\
-#!/bin/sh
-printf '%s\\n' "$*" >>"$SAID"
-case "$1 $2 $3" in
-    'api --method GET') printf '%s' "$FOUND" ;;
-    'api --paginate '*) printf '%s' "$OURS" ;;
-    'run download '*) mkdir said && printf 'a plan, and `$(touch sprung)`' >said/comment.md ;;
-    'pr comment '* | 'api --method PATCH') cat comment.md >>"$SAID" ;;
-esac
-"""
+def serve_to_gh(mock: MockForge, folder: Path) -> dict[str, str]:
+    """Switch the mock to HTTPS, which gh requires, and return the variables that point gh at it."""
+    key, certificate = folder / "tls.key", folder / "tls.crt"
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=mock -addext subjectAltName=IP:127.0.0.1"
+    run(*request.split(), "-keyout", key, "-out", certificate).check_returncode()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    mock.socket = context.wrap_socket(mock.socket, server_side=True)
+    mock.url = mock.url.replace("http:", "https:")
+    return {
+        "GH_HOST": mock.url.removeprefix("https://"),
+        "GH_ENTERPRISE_TOKEN": TOKEN,
+        "GH_TELEMETRY": "false",
+        "SSL_CERT_FILE": str(certificate),
+        "GITHUB_REPOSITORY": "acme/mesh",
+    }
 
 
 @pytest.mark.real
 @pytest.mark.rule("F5", "S62")
-@pytest.mark.parametrize(("found", "ours"), [("7", ""), ("7", "23"), ("", "")])
-def test_row_62_what_the_check_said_is_put_under_its_pull_request(
-    runner: Runner, found: str, ours: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    gh_log, bin_ = runner.folder / "said.txt", runner.folder / "bin"
-    bin_.mkdir()
-    (bin_ / "gh").write_text(GH)
-    (bin_ / "gh").chmod(0o755)
-    monkeypatch.setenv("PATH", f"{bin_}:{os.environ['PATH']}")
-    hostile = "x$(touch sprung);`touch sprung`"
-    fork = {"id": 9, "owner": {"login": "mallory"}}
-    event: dict[str, object] = {
-        "event": "pull_request",
-        "id": 11,
-        "head_sha": "c0ffee",
-        "head_branch": hostile,
-    }
-    event["head_repository"] = fork
-    (runner.folder / "event.json").write_text(json.dumps({"action": "completed", "workflow_run": event}))
-    secrets = runner.folder / "secrets"
-    secrets.write_text("GITHUB_TOKEN=GMCANARY-token\n")
-    result = runner.run(
-        "workflow_run", "comment.yml", "-e", str(runner.folder / "event.json"),
-        "--secret-file", str(secrets), "--env", f"SAID={gh_log}", "--env", f"FOUND={found}",
-        "--env", f"OURS={ours}",
-    )  # fmt: skip
-    assert result.returncode == 0, result.stdout
-    text = gh_log.read_text()
-    assert f"head=mallory:{hostile}" in text, "the branch is one argument, whatever it is called"
-    # A marker identifies our comment, because other workflows comment under the same name.
-    assert ("pr comment 7 --body-file" in text) == (bool(found) and not ours)
-    assert ("api --method PATCH repos/" in text and "/issues/comments/23 " in text) == bool(ours)
-    (mark,) = set(re.findall("<!-- .*? -->", text)) or {""}
-    assert text.count(mark) == 2 or not found
-    assert ("a plan, and" in text) == bool(found)
-    assert not [*runner.folder.rglob("sprung"), *runner.world.mesh.rglob("sprung")]
-    assert "GMCANARY" not in result.stdout + text
+def test_row_62_what_the_check_said_is_put_under_its_pull_request(runner: Runner) -> None:
+    tool("gh")
+    repository, event, variables = "/repos/acme/mesh", runner.folder / "event.json", runner.folder / "env"
+    branch = f"x$(touch {runner.folder}/executed);`touch {runner.folder}/executed`"
+    others = [{"id": 90 + each, "user": {"type": "Bot"}, "body": "Another bot"} for each in range(3)]
+    comments, archive = [*others], f"{repository}/actions/artifacts/5/zip"
+    with running_mock("github") as mock:
+        variables.write_text(
+            "".join(f"{name}={each}\n" for name, each in serve_to_gh(mock, runner.folder).items())
+        )
+        mock.user = "github-actions[bot]"
+        artifact = {"name": "comment", "archive_download_url": f"{mock.url}{mock.prefix}{archive}"}
+        mock.objects |= {
+            f"{repository}/pulls": [{"number": 7, "head": {"sha": "c0ffee"}}],
+            f"{repository}/issues/7/comments": comments,
+            f"{repository}/actions/runs/11/artifacts": {"artifacts": [artifact]},
+        }
+        for commit, output in (("c0ffee", "first"), ("c0ffee", branch), ("decade", "outdated")):
+            with zipfile.ZipFile(packed := io.BytesIO(), "w") as files:
+                files.writestr("comment.md", output)
+            mock.overrides[archive] = 200, packed.getvalue(), {"Content-Type": "application/zip"}
+            checked = {"event": "pull_request", "id": 11, "head_sha": commit, "head_branch": branch}
+            checked["head_repository"] = {"id": 9, "owner": {"login": "fork"}}
+            event.write_text(json.dumps({"action": "completed", "workflow_run": checked}))
+            result = runner.run("workflow_run", "comment.yml", "-e", str(event), "--env-file", str(variables))
+            assert result.returncode == 0 and TOKEN not in result.stdout, result.stdout
+            assert len(comments) == len(others) + 1, result.stdout
+    variables.unlink()
+    assert comments[-1]["body"].endswith(branch) and not (runner.folder / "executed").exists()
+    assert quote_plus(f"fork:{branch}") in mock.requests[0][1]
