@@ -56,6 +56,7 @@ COMMANDS = {
     "Operate services and data": {
         "restart": "gitmesh.cli.commands.restart:restart",
         "move": "gitmesh.cli.commands.move:move",
+        "backup": "gitmesh.cli.commands.backup:backup",
         "restore": "gitmesh.cli.commands.restore:restore",
         "purge": "gitmesh.cli.commands.purge:purge",
     },
@@ -105,6 +106,7 @@ KEEP_PRIVATE = frozenset(
         "add",
         "show",
         "restart",
+        "backup",
         "node",
     )
 )
@@ -124,7 +126,6 @@ _UPGRADE = (
     ("to upgrade gitmesh", "see docs/how-to/upgrade.md"),
 )
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
-    "backup": [("to back up data and secrets", "see docs/how-to/backup-restore.md")],
     "delete": [_REMOVE],
     "ps": [("to list services", "gitmesh status")],
     "remove": [_REMOVE],

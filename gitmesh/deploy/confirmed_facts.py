@@ -62,7 +62,9 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
         )
     ]
     # Unlike the other facts, this one is withdrawn as soon as the node stops reporting it.
-    not_started = [fact for fact, id_ in upgrades.items() if _lacks_image(found.get(node_of(id_)), head, id_)]
+    not_started = [
+        fact for fact, id_ in upgrades.items() if _has_not_started(found.get(node_of(id_)), head, id_)
+    ]
     confirmed = {*(set(known) - upgrades.keys()), *works, *gone, *stopped, *not_started}
     confirmed.update(_new_receipts(record, found, known))
     return replace(remote_state, reports=found, confirmed=_fit_size_limit(confirmed), time=time)
@@ -86,14 +88,14 @@ def revertible_upgrades(record: Record) -> dict[str, str]:
     return {not_started_fact(id_): id_ for id_, entry in entries if upgrade_images(entry, abandoned=False)}
 
 
-def _lacks_image(report: Report | None, head: Head, assignment: str) -> bool:
-    """Return whether the node reports that a missing image keeps it from applying the assignment."""
+def _has_not_started(report: Report | None, head: Head, assignment: str) -> bool:
+    """Return whether the node reports that a missing image or backup keeps it from upgrading."""
     # Publishing the fact is itself a deploy, which must not invalidate the report that it came from.
     published = not_started_fact(assignment) in (head.deploy.confirmed or ())
     if report is None or not (published or report.deploy_seq == head.deploy.seq):
         return False
     reasons = {each.reason for each in report.conditions or () if each.subject == assignment}
-    return bool(reasons & {Reason.IMAGE_UNAVAILABLE, Reason.AWAITS_IMAGE})
+    return bool(reasons & {Reason.IMAGE_UNAVAILABLE, Reason.AWAITS_IMAGE, Reason.AWAITS_BACKUP})
 
 
 def _pending_purges(record: Record) -> dict[str, str]:

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.command_guard import GUARDED
-from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
     CONFIRM_DATA_PATTERN,
     RECOVER_VAULT,
@@ -20,6 +20,7 @@ from gitmesh.core.model.frozen_text import (
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import status as by_node
+from gitmesh.report.backups import backup_summary
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node
 from gitmesh.report.hint import Hint
 from gitmesh.report.safe import safe
@@ -29,6 +30,7 @@ from gitmesh.report.wording import join_with_and, pluralize, short_time
 
 _LOGS = Hint("gitmesh logs {subject}")
 _DOCTOR = Hint("gitmesh doctor", "{node}")
+_BACKUP_LOG = Hint("journalctl --unit gitmesh-backup", "{node}")
 _VAULT = Hint("gitmesh vault status", "{vault}")
 _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.NODE_REVOKED: (Hint("gitmesh what-if {node}"),),
@@ -63,6 +65,10 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.NODE_UNREACHABLE: (_DOCTOR,),
     Reason.PORT_UNREACHABLE: (_DOCTOR,),
     Reason.AWAITS_IMAGE: (Hint('systemctl status "gitmesh-image-*"', "{node}"),),
+    Reason.AWAITS_BACKUP: (_BACKUP_LOG,),
+    Reason.BACKUP_FAILED: (Hint("gitmesh backup run", remark="to retry now"),),
+    Reason.BACKUP_UNVERIFIED: (Hint("gitmesh backup run --verify", remark="to retry now"),),
+    Reason.BACKUP_OVERDUE: (Hint("gitmesh backup run"), _BACKUP_LOG),
     Reason.AWAITS_BACKEND: (_LOGS,),
     Reason.AWAITS_CERTIFICATE: (_LOGS,),
     Reason.AWAITS_PROVIDER: (_VAULT,),
@@ -271,7 +277,12 @@ def render(overview: Overview, ssh: Ssh | None = None) -> str:
     notes = [f"warning  {each}" for each in status.warnings if each not in status.redundant_warnings]
     notes += [] if overview.narrowed else _note_lines(status.nodes)
     rest = list(by_node.node_lines(status, ssh)) if overview.narrowed else _healthy_lines(overview)
-    parts = ([f"{status.mesh}: {overview.summary}"], causes, notes, [_deploy_line(overview), *rest])
+    parts = (
+        [f"{status.mesh}: {overview.summary}"],
+        causes,
+        notes,
+        [_deploy_line(overview), *rest, *backup_summary(status)],
+    )
     return "\n\n".join("\n".join(map(safe, part)) for part in parts if part) + "\n"
 
 
@@ -298,7 +309,12 @@ def _note_lines(nodes: Sequence[NodeStatus]) -> list[str]:
 
 
 def _affected_subjects(overview: Overview) -> set[str]:
-    return {name for each in overview.causes for name in each.concerns}
+    return {
+        name
+        for each in overview.causes
+        if each.condition.reason not in BACKUP_REASONS
+        for name in each.concerns
+    }
 
 
 def deploy_progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from gitmesh.core.data.orphans import describe_orphan, moved_to, purge_warning
+from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, node_of
@@ -68,6 +69,7 @@ def read_report(
         waits_on={describe_reported_wait(each): each.on for each in report.waiting},
         remarks=remarks,
         notes=notes,
+        backups=report.backups or BackupReport(),
         failures=failures_of(report, assignments, vault),
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
         conditions=[_mark_if_overdue(escalate_overdue(each, report.issued), now) for each in conditions],

@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct, field
 
+from gitmesh.core.model.backup import BackupReport
+from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
@@ -79,6 +81,7 @@ class NodeStatus(Struct, frozen=True):
     """Whether the deployment changes nothing here. In a large mesh, such a node may report an hour later."""
     waits_on: Mapping[str, str] = field(default_factory=dict)
     """The awaited provider for each entry of `why` that describes a wait."""
+    backups: BackupReport = field(default_factory=BackupReport)
 
     @property
     def silent(self) -> bool:
@@ -288,10 +291,10 @@ def _node_heading(status: MeshStatus, node: NodeStatus) -> str:
         return node.note
     behind = "" if node.has_accepted(status.seq) else f", still at deploy {node.seq}"
     paused = f"{node.paused}; " if node.paused else ""
-    return f"{paused}reported {_format_age(node.age or 0)} ago{behind}"
+    return f"{paused}reported {format_age(node.age or 0)} ago{behind}"
 
 
-def _format_age(seconds: int) -> str:
+def format_age(seconds: int) -> str:
     for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= size:
             return f"{seconds // size} {unit}"
@@ -324,6 +327,7 @@ def as_json(status: MeshStatus) -> Json:
                     for assignment, state in node.assignments.items()
                 },
                 "notes": node.all_notes,
+                **({} if node.backups == BackupReport() else {"backups": encode(node.backups, strict=True)}),
             }
             for node in status.nodes
         ],

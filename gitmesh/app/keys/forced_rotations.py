@@ -15,6 +15,7 @@ from gitmesh.app.workspace.trust_roots import verified_roots
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.resolve.backups import is_backup_password
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy import secret_history as received
@@ -143,6 +144,8 @@ def classify_exposure(
     orphaned = {name for each in resolution.record.orphans.values() for name in (each.assignment, each.as_)}
     for known, generation in sorted(generations.items()):
         secret = by_stable_id.get(known)
+        if is_backup_password(known):
+            continue  # the next node starts a new generation
         if secret is None:
             gone = history.received[known]
             is_kept = gone.assignment in orphaned or known.partition(".")[0] in orphaned

@@ -11,7 +11,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import ssh_prefix_lookup
 from gitmesh.app.nodes.mesh_status import collect_status
 from gitmesh.app.nodes.site import Site, SiteProbe
-from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.report.causes import Cause
@@ -88,6 +88,7 @@ def _relevant_causes(status: MeshStatus, id_: str, site: Site | None) -> list[Ca
     return [
         each
         for each in Overview.of(status).causes
+        if each.condition.reason not in BACKUP_REASONS
         if each.concerns & names or each.condition.reason is Reason.EXPIRED
         if each.condition.reason is not Reason.AWAITS_CERTIFICATE
         or (site is not None and site.name in each.condition.message)

@@ -85,6 +85,8 @@ class SavedDump(Struct, frozen=True, kw_only=True):
     name: str
     path: str
     tables: int
+    preload: str = ""
+    """PostgreSQL's `shared_preload_libraries`, without which some extensions do not load."""
 
 
 class Manifest(Struct, frozen=True, kw_only=True):
@@ -127,7 +129,7 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
 
     points: tuple[Point, ...] = ()
     due: int = 0
-    """When the next scheduled backup starts."""
+    """When the next scheduled backup starts; 0 for a set without a schedule."""
     verified: int = 0
     read_only: bool = False
     """Whether the last verification only read the repository, for lack of scratch space."""

@@ -73,6 +73,7 @@ class Reason(StrEnum):
     PORT_UNREACHABLE = "port-unreachable"
     AWAITS_TAKE_OVER = "awaits-take-over"
     AWAITS_IMAGE = "awaits-image"
+    AWAITS_BACKUP = "awaits-backup"
     AWAITS_JOB = "awaits-job"
     AWAITS_BACKEND = "awaits-backend"
     AWAITS_CERTIFICATE = "awaits-certificate"
@@ -83,9 +84,14 @@ class Reason(StrEnum):
     AWAITS_DEPLOY = "awaits-deploy"
     AWAITS_APPROVAL = "awaits-approval"
     ROTATING = "rotating"
+    BACKUP_FAILED = "backup-failed"
+    BACKUP_UNVERIFIED = "backup-unverified"
+    BACKUP_OVERDUE = "backup-overdue"
 
 
-IN_PROGRESS_REASONS = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
+BACKUP_REASONS = (Reason.BACKUP_FAILED, Reason.BACKUP_UNVERIFIED, Reason.BACKUP_OVERDUE)
+"""Problems with a service's backups. The service itself still works."""
+IN_PROGRESS_REASONS = (Reason.AWAITS_BACKUP, Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
 """Reasons for background work or a pending operator action, which are not failures."""
 _DIGITS = re.compile(r"[0-9]+")
 _ONE_PULL_SECONDS = 30
@@ -115,6 +121,7 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_PULL: (240, Severity.OVERDUE),  # a minute each for the timer, images and starts
     Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a timer or workflow may take five minutes
     Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
+    Reason.AWAITS_BACKUP: (3600, Severity.OVERDUE),
     Reason.ROTATING: (3600, Severity.OVERDUE),
     Reason.AWAITS_APPROVAL: (3 * 86400, Severity.OVERDUE),  # a weekend
     Reason.AWAITS_TAKE_OVER: (3 * 86400, Severity.OVERDUE),

@@ -229,7 +229,7 @@ def _mesh_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         )
 
 
-_MESH_ONLY_KEYS = ("origin", "mailbox", "branch", "rollout", "notify", "gitmesh")
+_MESH_ONLY_KEYS = ("origin", "mailbox", "branch", "rollout", "backup", "notify", "gitmesh")
 """Keys that are reported although they affect no assignment."""
 
 

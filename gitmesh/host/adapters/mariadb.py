@@ -50,7 +50,7 @@ class MariaDB(ServerAdapter):
 
     def inventory(self, backend: Backend) -> Inventory:
         """Return the managed logins and databases: users `<db>_a` and `<db>_b` with privileges on `<db>`."""
-        with self._admin_session(backend) as session:
+        with self.admin_session(backend) as session:
             rows = session.run(_LOGINS)
             databases = frozenset(str(row[0]) for row in session.run("SHOW DATABASES"))
             databases -= _partly_loaded_databases(session)
@@ -137,7 +137,7 @@ class MariaDB(ServerAdapter):
         the administrator cannot sign in.
         """
         try:
-            with self._admin_session(backend) as session:
+            with self.admin_session(backend) as session:
                 restrictions = session.run(_RESTRICTIONS, login)
         except RejectedError:
             return
@@ -153,7 +153,7 @@ class MariaDB(ServerAdapter):
         Hosts are not compared, because the server accepts any user whose host pattern matches.
         """
         try:
-            with self._admin_session(backend) as session:
+            with self.admin_session(backend) as session:
                 users = {str(row[0]) for row in session.run("SELECT User FROM mysql.global_priv")}
         except RejectedError:
             return
@@ -180,7 +180,7 @@ class MariaDB(ServerAdapter):
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Drop the consumer's database, its logins and the databases left by restores."""
         self.remove(backend, consumer)
-        with self._admin_session(backend) as session:
+        with self.admin_session(backend) as session:
             for end in ("", "_being_brought_over"):  # the second is left by an interrupted trial load
                 session.run(f"DROP DATABASE IF EXISTS `{consumer.as_}{end}`")
             for (name,) in session.run("SHOW DATABASES"):
@@ -196,7 +196,7 @@ class MariaDB(ServerAdapter):
         address, port = server_address("mariadb", backend)
         login, _ = admin_credentials("mariadb", backend)
         try:
-            session = self._admin_session(backend)
+            session = self.admin_session(backend)
         except RejectedError:
             pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
@@ -211,15 +211,15 @@ class MariaDB(ServerAdapter):
         A restored backup may have rewritten those tables, which the server would otherwise read at its next
         start. If that changed the administrator's password, it is reset here to prevent a lockout.
         """
-        session = self._admin_session(backend)
+        session = self.admin_session(backend)
         session.run("FLUSH LOCAL PRIVILEGES")
         try:
-            self._admin_session(backend).close()
+            self.admin_session(backend).close()
         except RejectedError:
             _set_admin_password(session, *admin_credentials("mariadb", backend))
         return session
 
-    def _admin_session(self, backend: Backend) -> MariadbSession:
+    def admin_session(self, backend: Backend) -> MariadbSession:
         """Return an administrator session without query logs, and disable its password's expiry."""
         login, secret = admin_credentials("mariadb", backend)
         session = MariadbSession(*server_address("mariadb", backend), login, secret, limit=self._limit)

@@ -72,7 +72,7 @@ class Postgres(ServerAdapter):
         A login is managed if it is named `<role>_a` or `<role>_b`, is a member of that role and switches to
         it at sign-in.
         """
-        with self._admin_session(backend, "postgres") as session:
+        with self.admin_session(backend, "postgres") as session:
             rows = session.run(_LOGINS)
             databases = session.run(_DATABASES)
             remarks = (*_collation_warnings(session), *_hba_warnings(session))
@@ -96,11 +96,11 @@ class Postgres(ServerAdapter):
         _check_identity(consumer)
         login = checked_login("PostgreSQL", consumer, credential)
         wanted = _requested_extensions(consumer)
-        with self._admin_session(backend, "postgres") as session:
+        with self.admin_session(backend, "postgres") as session:
             _ensure_owner(session, consumer)
             _ensure_login(session, consumer, login, credential.secret)
             is_new = _ensure_database(session, consumer)
-        with self._admin_session(backend, consumer.as_) as session:
+        with self.admin_session(backend, consumer.as_) as session:
             _ensure_extensions(session, wanted)
             refused = repair_ownership(session, consumer.as_)
             old = outdated_extensions(session)
@@ -144,7 +144,7 @@ class Postgres(ServerAdapter):
         The server reports that like an exhausted limit, so the check needs the administrator.
         """
         try:
-            with self._admin_session(backend, "postgres") as session:
+            with self.admin_session(backend, "postgres") as session:
                 closed = session.one(_ZERO_CONNECTION_LIMIT, login=login, database=database)
         except RejectedError:
             return
@@ -157,17 +157,17 @@ class Postgres(ServerAdapter):
         """Disable the `slot` login; once idle, reassign its objects and drop it. `at_once` ends sessions."""
         _check_identity(consumer)
         login = login_of(consumer, slot)
-        with self._admin_session(backend, "postgres") as session:
+        with self.admin_session(backend, "postgres") as session:
             if not _disable_login(session, consumer.as_, login, at_once):
                 return
             databases = _databases_using_role(session, login)
         for database in databases:
-            with self._admin_session(backend, database) as session:
+            with self.admin_session(backend, database) as session:
                 session.run(
                     f"REASSIGN OWNED BY {quote_identifier(login)} TO {quote_identifier(consumer.as_)}"
                 )
                 session.run(f"DROP OWNED BY {quote_identifier(login)}")  # only privileges remain
-        with self._admin_session(backend, "postgres") as session:
+        with self.admin_session(backend, "postgres") as session:
             session.run(f"DROP ROLE IF EXISTS {quote_identifier(login)}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
@@ -177,7 +177,7 @@ class Postgres(ServerAdapter):
         """
         self.remove(backend, consumer)
         name = quote_identifier(consumer.as_)
-        with self._admin_session(backend, "postgres") as session:
+        with self.admin_session(backend, "postgres") as session:
             if _owner_of_database(session, consumer.as_) not in (None, consumer.as_):
                 raise RejectedError(
                     f"the database {consumer.as_} belongs to another role and was not dropped"
@@ -187,9 +187,9 @@ class Postgres(ServerAdapter):
                 session.run(f"DROP DATABASE IF EXISTS {quote_identifier(str(each[0]))} WITH (FORCE)")
             databases = _databases_using_role(session, consumer.as_)
         for database in databases:
-            with self._admin_session(backend, database) as session:
+            with self.admin_session(backend, database) as session:
                 session.run(f"DROP OWNED BY {name}")
-        with self._admin_session(backend, "postgres") as session:
+        with self.admin_session(backend, "postgres") as session:
             session.run(f"DROP ROLE IF EXISTS {name}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
@@ -202,12 +202,12 @@ class Postgres(ServerAdapter):
         else:
             with session:
                 session.run("BEGIN")
-                _set_password(session, login, value)
+                set_password(session, login, value)
                 session.run("COMMIT")
         with self._connect(backend, login, value, "postgres"):
             pass
 
-    def _admin_session(self, backend: Backend, database: str) -> PostgresSession:
+    def admin_session(self, backend: Backend, database: str) -> PostgresSession:
         """Return an administrator session whose search path excludes consumers' functions."""
         session = self._connect(backend, *admin_credentials("postgres", backend), database)
         session.run("SET search_path = pg_catalog")
@@ -347,7 +347,7 @@ def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secr
             _copy_settings(session, other, login)
     session.run(f"ALTER ROLE {quote_identifier(login)} LOGIN VALID UNTIL 'infinity'")
     session.run(f"ALTER ROLE {quote_identifier(login)} SET role = {quote_identifier(owner)}")
-    _set_password(session, login, secret)
+    set_password(session, login, secret)
     session.run("COMMIT")
 
 
@@ -371,7 +371,7 @@ def _copy_settings(session: PostgresSession, old: str, new: str) -> None:
         )
 
 
-def _set_password(session: PostgresSession, login: str, secret: Secret) -> None:
+def set_password(session: PostgresSession, login: str, secret: Secret) -> None:
     """Set the password of `login` unless it already matches. Call this inside a transaction.
 
     Only a superuser can read the current verifier and keep the new verifier out of the statement log.

@@ -34,7 +34,7 @@ from gitmesh.host.apply.placement import (
     remove_obstacles,
 )
 from gitmesh.host.apply.start_rounds import start_in_rounds
-from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade
+from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDeclaration
 from gitmesh.host.node import clock
@@ -258,6 +258,8 @@ class _AssignmentRun:
         self._prepare(self._runtime.fetch)
         if not self._filled.containers:
             self.held = not self._try("jobs", partial(self._runtime.fetch_for_jobs, self._filled))
+        if self._before.digest and not self.held:
+            self.held = not self._try("its data", partial(require_restore_point, self._root, self._filled))
         # Ask for the old version to be stopped only after the new image is available.
         self.held = self.held or awaits_upgrade(
             self._directories, self._before, self._placement, has_containers

@@ -5,9 +5,12 @@ The resolver accepts a revert based on this node's last report, which may be out
 
 from __future__ import annotations
 
+from gitmesh.core.model.condition import Reason
+from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, assign_command
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
+from gitmesh.trust.declaration_bytes import read_declaration
 
 
 def record_upgrade(state: StateStore, filled: FilledAssignment) -> None:
@@ -17,6 +20,19 @@ def record_upgrade(state: StateStore, filled: FilledAssignment) -> None:
         started = state.started_upgrades()
         started[spec.as_] = started.get(spec.as_, frozenset()) | images
         state.save_started_upgrades(started)
+
+
+def require_restore_point(root: RootDir, filled: FilledAssignment) -> None:
+    """Raise `ContainerError` until a backup has saved the data that new images are about to migrate."""
+    spec, state = filled.spec, StateStore(root)
+    images = {each.image for each in spec.runs}.intersection(spec.upgrade_images)
+    if not images or images <= state.started_upgrades().get(spec.as_, frozenset()):
+        return
+    from gitmesh.host.backup.state import has_upgrade_point  # lazy: rarely needed
+
+    blob = (state.accepted() or {}).get("declaration.json")
+    if blob and not has_upgrade_point(root, read_declaration(blob), filled.id, " ".join(sorted(images))):
+        raise ContainerError("the upgrade cannot be undone without a restore point", Reason.AWAITS_BACKUP)
 
 
 def check_revert(state: StateStore, filled: FilledAssignment) -> None:

@@ -1,4 +1,4 @@
-"""Run restic 0.14 or later on one repository, with secrets only in its environment or in memory."""
+"""Run restic 0.14 or later on one repository, with secrets only in private files in memory."""
 
 from __future__ import annotations
 
@@ -8,15 +8,17 @@ import re
 import signal
 import subprocess
 import tempfile
+import time
+from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
+from typing import IO
 from urllib.parse import quote, urlsplit
 
 from msgspec import Struct
 
-from gitmesh import fsops
 from gitmesh.core.model.mesh import Json
 from gitmesh.trust.secret import Secret
 
@@ -26,6 +28,9 @@ LONG_SECONDS = 24 * 3600
 """The time limit for commands that transfer data."""
 SHORT_SECONDS = 60
 """The time limit for other commands. restic 0.17 and later would retry for 15 minutes."""
+MAX_RETRIES = 8
+"""How often restic may retry one request before the command is abandoned."""
+_INCOMPLETE_SNAPSHOT = 3
 
 
 class BackupCause(StrEnum):
@@ -41,6 +46,9 @@ class BackupCause(StrEnum):
     DUMP = "dump"
     TIMEOUT = "timeout"
     INTERRUPTED = "interrupted"
+    UNREADABLE = "unreadable"
+    PENDING = "pending"
+    """Not a failure: the task waits for a secret, a login or a transfer."""
     OTHER = "other"
 
 
@@ -149,12 +157,14 @@ class Repository(Struct, frozen=True):
     def _run_once(self, arguments: tuple[str, ...], cwd: Path | None, limit: float) -> bytes:
         cache = self.storage.cache
         caching = ["--no-cache"] if cache is None else [f"--cache-dir={cache}", "--cleanup-cache"]
-        inherited = {key: each for key, each in os.environ.items() if not key.startswith(("RESTIC_", "AWS_"))}
+        inherited = {
+            key: each for key, each in os.environ.items() if not key.startswith(("RESTIC_", "AWS_", "MINIO_"))
+        }
         with self._connection() as (options, environment), tempfile.TemporaryFile(dir=MEMORY) as errors:
             try:
                 process = subprocess.Popen(
                     ["restic", "--quiet", *caching, *options, *arguments],
-                    env={**inherited, **environment, "RESTIC_PASSWORD": self.password.text()},
+                    env={**inherited, **environment},
                     cwd=cwd,
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.PIPE,
@@ -162,34 +172,45 @@ class Repository(Struct, frozen=True):
                 )
             except FileNotFoundError:
                 raise BackupError("restic is not installed; run: apt-get install restic") from None
-            output = _finish(process, limit)
+            output = _finish(process, errors, limit)
             if output is not None and process.returncode == 0:
                 return output
-            errors.seek(max(0, errors.seek(0, os.SEEK_END) - (1 << 16)))
-            raise self._explain(
-                arguments[0], errors.read().decode(errors="replace"), timed_out=output is None
-            )
+            if arguments[0] == "backup" and process.returncode == _INCOMPLETE_SNAPSHOT:
+                raise BackupError(f"a file cannot be read: {_tail(errors)[:300]}", BackupCause.UNREADABLE)
+            raise self._explain(arguments[0], _tail(errors), timed_out=output is None)
 
     @contextmanager
     def _connection(self) -> Iterator[tuple[list[str], dict[str, str]]]:
         """Yield restic's options and environment variables for reaching the repository."""
-        url, credential = (
-            f"{self.storage.url.rstrip('/')}/{self.name}",
-            self.storage.credential.text().strip(),
-        )
-        if url.startswith("sftp:"):
-            with _ssh_command(url, credential, self.storage.host_key) as command:
-                yield [f"--option=sftp.command={command}"], {"RESTIC_REPOSITORY": url}
-            return
+        url = f"{self.storage.url.rstrip('/')}/{self.name}"
+        credential = self.storage.credential.text().strip()
         user, _, password = credential.partition(":")
-        if url.startswith("rest:"):  # restic 0.14 reads this login only from the URL
-            login = f"://{quote(user, safe='')}:{quote(password, safe='')}@"
-            yield [], {"RESTIC_REPOSITORY": url.replace("://", login, 1) + "/"}
-        elif url.startswith("s3:") and not (user and password):
-            # restic would look for other credentials, including those of a cloud machine's own role.
-            raise BackupError("the storage credential must have the form KEY_ID:SECRET", BackupCause.DENIED)
-        else:
-            yield [], {"RESTIC_REPOSITORY": url, "AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password}
+        with ExitStack() as stack:
+
+            def file_with(text: str) -> str:
+                file = stack.enter_context(
+                    tempfile.NamedTemporaryFile(prefix="gitmesh-", dir=MEMORY, buffering=0)
+                )
+                file.write(f"{text}\n".encode())
+                return file.name
+
+            options, environment = [f"--password-file={file_with(self.password.text())}"], {}
+            if url.startswith("sftp:"):
+                command = _ssh_command(
+                    url, file_with(credential), file_with(f"storage {self.storage.host_key}")
+                )
+                options.append(f"--option=sftp.command={command}")
+            elif url.startswith("rest:"):  # restic 0.14 reads this login only from the URL
+                url = url.replace("://", f"://{quote(user, safe='')}:{quote(password, safe='')}@", 1) + "/"
+            elif url.startswith("s3:"):
+                # Without a valid file, restic would use other credentials, such as a cloud machine's role.
+                if not re.fullmatch(r"[^:`\s]+:[^`\n]+", credential):
+                    raise BackupError(
+                        "the storage credential must have the form KEY_ID:SECRET", BackupCause.DENIED
+                    )
+                profile = f"[default]\naws_access_key_id=`{user}`\naws_secret_access_key=`{password}`"
+                environment["AWS_SHARED_CREDENTIALS_FILE"] = file_with(profile)
+            yield [f"--repository-file={file_with(url)}", *options], environment
 
     def _explain(self, command: str, output: str, *, timed_out: bool) -> BackupError:
         """Return the error that restic's `output` describes."""
@@ -203,12 +224,17 @@ class Repository(Struct, frozen=True):
         return BackupError(f"restic {command} failed: {detail}")
 
 
-def _finish(process: subprocess.Popen[bytes], limit: float) -> bytes | None:
-    """Return the process's output, or stop it and return None after `limit` seconds."""
+def _finish(process: subprocess.Popen[bytes], errors: IO[bytes], limit: float) -> bytes | None:
+    """Return the process's output, or stop it and return None after `limit` seconds or `MAX_RETRIES`."""
+    deadline = time.monotonic() + limit
     with process:
         try:
-            return process.communicate(timeout=limit)[0]
-        except subprocess.TimeoutExpired:
+            while (left := deadline - time.monotonic()) > 0:
+                with suppress(subprocess.TimeoutExpired):
+                    return process.communicate(timeout=min(left, 1))[0]
+                retries = Counter(re.findall(r"^(.*) returned error, retrying", _tail(errors), re.MULTILINE))
+                if max(retries.values(), default=0) >= MAX_RETRIES:
+                    break
             return None
         finally:
             process.send_signal(signal.SIGINT)  # lets restic remove its lock
@@ -217,21 +243,26 @@ def _finish(process: subprocess.Popen[bytes], limit: float) -> bytes | None:
             process.kill()
 
 
+def _tail(file: IO[bytes]) -> str:
+    start = max(0, os.fstat(file.fileno()).st_size - (1 << 16))
+    return os.pread(file.fileno(), 1 << 16, start).decode(errors="replace")
+
+
+def storage_host(url: str) -> str:
+    return urlsplit("//" + url.partition(":")[2].split("://")[-1].lstrip("/")).hostname or ""
+
+
 def sftp_address(url: str) -> tuple[str, str, int]:
     """Return the user, host and port of `sftp:USER@HOST:PATH` or `sftp://USER@HOST:PORT/PATH`."""
     parts = urlsplit(url if url.startswith("sftp://") else "//" + url.split(":")[1])
     return parts.username or "", parts.hostname or "", parts.port or 22
 
 
-@contextmanager
-def _ssh_command(url: str, key: str, host_key: str) -> Iterator[str]:
-    """Yield an ssh command that uses only `key` and accepts only `host_key`."""
+def _ssh_command(url: str, key_file: str, known_hosts: str) -> str:
+    """Return an ssh command that uses only the given key and known hosts."""
     user, host, port = sftp_address(url)
-    with tempfile.TemporaryDirectory(prefix="gitmesh-", dir=MEMORY) as folder:
-        for name, text in (("key", key), ("hosts", f"storage {host_key}")):
-            fsops.write(Path(folder, name), f"{text}\n".encode(), 0o600)
-        yield (
-            f"ssh -F none -i {folder}/key -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
-            f"-oUserKnownHostsFile={folder}/hosts -oGlobalKnownHostsFile=none -oStrictHostKeyChecking=yes "
-            f"-oConnectTimeout=20 -oServerAliveInterval=30 -l {user} -p {port} -s -- {host} sftp"
-        )
+    return (
+        f"ssh -F none -i {key_file} -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
+        f"-oUserKnownHostsFile={known_hosts} -oGlobalKnownHostsFile=none -oStrictHostKeyChecking=yes "
+        f"-oConnectTimeout=20 -oServerAliveInterval=30 -l {user} -p {port} -s -- {host} sftp"
+    )

@@ -156,6 +156,7 @@ def _phrase_for_reason(reason: Reason) -> str:
         Reason.IMAGE_UNAVAILABLE: "cannot pull its image",
         Reason.AWAITS_TAKE_OVER: "is waiting for the takeover",
         Reason.AWAITS_IMAGE: "is waiting for its image",
+        Reason.AWAITS_BACKUP: "is waiting for a backup",
         Reason.AWAITS_JOB: "is waiting for a job",
         Reason.ADDRESS_MISSING: "cannot start",
         Reason.PORT_TAKEN: "cannot bind its port",

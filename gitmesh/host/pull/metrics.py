@@ -47,6 +47,7 @@ def write_metrics(path: Path, result: PullResult | None, code: int, now: int) ->
         *(_metric_lines(_SUCCESS, "Time of the last pull without failures.", success) if success else ()),
         *_metric_lines(_REPAIRED, "Number of manual changes that pulls repaired.", repaired, "counter"),
         *(() if result is None else _result_metrics(result)),
+        *_backup_metrics(result, before),
     ]
     fsops.write(path, "".join(f"{line}\n" for line in lines).encode(), 0o644)
 
@@ -76,6 +77,26 @@ def _result_metrics(result: PullResult) -> Iterator[str]:
     for each in sorted({*waits, *(result.runs or ())}):
         state = "failed" if each in fails else "waiting" if each in waits else "applied"
         yield f'gitmesh_assignment{{assignment="{each}",state="{state}"}} 1'
+
+
+def _backup_metrics(result: PullResult | None, before: str) -> Iterator[str]:
+    """Yield the backup metrics, repeating those in `before` if the pull did not look at backups."""
+    if result is None or result.backups is None:
+        yield from re.findall(r"^(?:# \w+ )?gitmesh_backup_.*", before, re.MULTILINE)
+    elif report := result.backups.report:
+        sets = {name: each for name, each in report.sets.items() if each.due}
+        last = {name: each.points[-1].time if each.points else 0 for name, each in sets.items()}
+        verified = {name: each.verified for name, each in sets.items()}
+        for metric, about, values in (
+            ("last_timestamp_seconds", "Time of the newest restore point, or 0.", last),
+            ("due_timestamp_seconds", "Time of the next backup.", {name: sets[name].due for name in sets}),
+            ("verified_timestamp_seconds", "Time of the last successful verification, or 0.", verified),
+            ("uncovered", "Data that no backup covers.", dict.fromkeys(report.uncovered, 1)),
+        ):
+            yield from _metric_lines(f"gitmesh_backup_{metric}", about, 0)[:2]
+            for name, value in values.items():
+                label = name.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
+                yield f'gitmesh_backup_{metric}{{name="{label}"}} {value}'
 
 
 def _metric_lines(

@@ -69,6 +69,8 @@ def next_glance(
     """Return the snapshot for the next pull to compare. Raises `ContainerError`."""
     times = [each.when for each in load_outbox(node.root).sent_as(node.name)]
     expires = min(newest.verified.deploy.expires, newest.verified.approval.expires)
+    if result.backups and result.backups.wake is not None:
+        expires = min(expires, result.backups.wake)
     fits = detect_runtime(node.root.path)
     return Glance(
         node=node.name,

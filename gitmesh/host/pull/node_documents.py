@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import TypeVar
 
 from gitmesh import __version__
+from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.codec import DecodeError, decode, encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration
@@ -152,6 +153,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
         "keys": result.keys,
+        **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
     }
 
@@ -217,6 +219,7 @@ def sign_outgoing(
             paused=decode(ReportedPause, content["paused"]) if content.get("paused") else None,
             stale=content.get("stale") or None,
             conditions=_conditions_if_supported(content),
+            backups=decode(BackupReport, content["backups"]) if "backups" in content else None,
             keys=content.get("keys") or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
         )

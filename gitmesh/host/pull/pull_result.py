@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct, field
 
 if TYPE_CHECKING:
+    from gitmesh.core.model.backup import BackupReport
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.dependencies import Dependency
     from gitmesh.host.apply.phases import ApplyResult
@@ -25,6 +26,14 @@ class Notes(Struct):
     new: list[str] = field(default_factory=list)
     failed: list[ApplyFailure] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
+
+
+class BackupFindings(Struct):
+    """The state of the node's backups. `wake` is when the next task is due."""
+
+    report: BackupReport | None = None
+    conditions: list[Condition] = field(default_factory=list)
+    wake: int | None = None
 
 
 class PullResult(Struct):
@@ -56,6 +65,8 @@ class PullResult(Struct):
     new: list[str] = field(default_factory=list)
     """A message for each change that this pull made."""
     remotes: ReportedRemotes | None = None
+    backups: BackupFindings | None = None
+    """None if the pull ended before it looked at backups."""
 
     def add(self, *notes: Notes) -> None:
         """Append the steps' changes and remarks. Failures are added with the conditions instead."""

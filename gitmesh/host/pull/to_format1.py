@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import parse_pause
 from gitmesh.core.model.ids import assignment_of
@@ -17,7 +17,11 @@ from gitmesh.host.pull.conditions import PullFinding
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait, Rollout, RunState
 
 _UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
-_WAIT_TEXTS = {Reason.AWAITS_IMAGE: ("its registry", "its image"), Reason.AWAITS_JOB: ("a job", "its start")}
+_WAIT_TEXTS = {
+    Reason.AWAITS_BACKUP: ("a backup", "its upgrade"),
+    Reason.AWAITS_IMAGE: ("its registry", "its image"),
+    Reason.AWAITS_JOB: ("a job", "its start"),
+}
 """The `on` and `requirement` texts of the wait for each reason."""
 _NO_FAILURE = (*_UNREACHABLE, *IN_PROGRESS_REASONS, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
 _LISTED_ELSEWHERE = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
@@ -63,7 +67,7 @@ def failed_entries(found: Iterable[PullFinding], conditions: Iterable[Condition]
         for each in conditions
         if each.severity is Severity.FAILED
         and each.subject not in listed
-        and each.reason not in (*_NO_FAILURE, *_LISTED_ELSEWHERE)
+        and each.reason not in (*_NO_FAILURE, *_LISTED_ELSEWHERE, *BACKUP_REASONS)
     ]
 
 

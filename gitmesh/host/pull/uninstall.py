@@ -18,7 +18,7 @@ from gitmesh.core.model.paths import contains_any_path
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER
-from gitmesh.host.node.home import ETC, HOME, DamagedStateError
+from gitmesh.host.node.home import BACKUP_CACHE, BACKUP_UNIT, ETC, HOME, DamagedStateError
 from gitmesh.host.node.man_page import PAGE
 from gitmesh.host.node.markers import CONTENT
 from gitmesh.host.node.programs import has_systemd, run, systemctl
@@ -258,9 +258,17 @@ def _remove_gitmesh_files(root: RootDir, retained: Mapping[str, str]) -> None:
     with suppress(DamagedStateError):
         if (metrics := metrics_file(root.path, read_settings(root.path))) is not None:
             metrics.unlink(missing_ok=True)
+    if root.exists(BACKUP_CACHE) and has_systemd(root.path):
+        run("systemctl", "stop", BACKUP_UNIT)
     if (root.path / SECRETS).is_mount():
         run("umount", "--lazy", root.shown(SECRETS))
-    paths = (*(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS), PAGE, _RUN, *_removable_state(root, retained))
+    paths = (
+        *(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS),
+        PAGE,
+        _RUN,
+        BACKUP_CACHE,
+        *_removable_state(root, retained),
+    )
     for path in (*paths, *(f"{ETC}/{each}" for each in _NODE_FILES)):
         found = root.stat(path)
         if found is not None:

@@ -67,12 +67,17 @@ def _start_download(root: RootDir, unit: str, file_prefix: str, image: str, logi
     result = run(
         *("systemd-run", "--quiet", "--no-block", f"--unit={unit}"),
         *(f"--property={key}={value}" for key, value in properties.items()),
-        *(f"--setenv={name}" for name in os.environ if name.endswith(_INHERITED_ENV_SUFFIXES)),
+        *inherited_environment(),
         *(PODMAN, "pull", "--quiet", f"--authfile=/{file_prefix}.json", image),
     )
     if result.returncode:
         root.remove(f"{file_prefix}.json")
         raise ContainerError(f"systemd-run: {last_line(result.stderr)}", Reason.IMAGE_UNAVAILABLE)
+
+
+def inherited_environment() -> list[str]:
+    """Return the systemd-run options that pass on the pull's proxy and certificate settings."""
+    return [f"--setenv={name}" for name in os.environ if name.endswith(_INHERITED_ENV_SUFFIXES)]
 
 
 def _record_failure(root: RootDir, unit: str, file_prefix: str) -> None:

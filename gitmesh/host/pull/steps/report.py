@@ -15,6 +15,7 @@ from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import redact_condition, without_secrets
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
+from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull import conditions, to_format1
@@ -23,7 +24,7 @@ from gitmesh.host.pull.git_disk import maintain_git_reserve
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import last_reported, outgoing_documents
 from gitmesh.host.pull.node_rollout import proven_here
-from gitmesh.host.pull.pull_result import Notes, PullResult
+from gitmesh.host.pull.pull_result import BackupFindings, Notes, PullResult
 from gitmesh.host.pull.send import Sender
 from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.steps.apply import ApplyStepResult
@@ -63,6 +64,9 @@ def report(
     elif verified.paused is not None:
         result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
+    if known := current or verified.newest:
+        result.backups = _check_backups(node, known, work)
+        found += map(PullFinding, result.backups.conditions)
     is_disk_full = isinstance(error, DiskFullError)
     _add_findings(node, result, found, current, is_disk_full=is_disk_full)
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
@@ -86,6 +90,14 @@ def report_full_disk(node: LocalNode) -> None:
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
         )
         Sender(node, bundle).report_from_memory(contents)
+
+
+def _check_backups(node: LocalNode, bundle: OpenedBundle, work: StepResults | None) -> BackupFindings:
+    if bundle.declaration.backup is None and not node.root.exists(BACKUPS):
+        return BackupFindings()
+    from gitmesh.host.pull.steps.back_up import back_up  # lazy: it loads the database drivers
+
+    return back_up(node, bundle, None if work is None else work.applied.summary.works)
 
 
 def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings:

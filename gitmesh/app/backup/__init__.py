@@ -1,0 +1,1 @@
+"""Enable backups, take restore points on request, and list them."""

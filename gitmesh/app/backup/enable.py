@@ -1,0 +1,142 @@
+"""Enable backups: commit the settings and the credential, then wait for the first restore points."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from time import monotonic, sleep
+
+from msgspec import Struct
+
+from gitmesh.app.backup.storage import AskSecret, check_storage_url, find_host_key, read_credential
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.keys.hand import hand_secret
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.access import route_to
+from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.nodes.quick_pulls import quick_pulls
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import has_uncommitted
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.save_edits import edit_errors, exposed_input_warnings, write_changes
+from gitmesh.core.model.backup import CREDENTIAL
+from gitmesh.core.model.condition import MAIN, Reason
+from gitmesh.core.model.mesh import Json
+from gitmesh.host.backup.restic import storage_host
+from gitmesh.repo.yaml.edit import drop, put_in_block
+from gitmesh.report.status import MeshStatus
+
+_TITLE = "Configure backups"
+_POLL_SECONDS = 5
+_NEW_CREDENTIAL_SECONDS = 180
+"""How long a failure from before this command may persist: the vault and the node must both pull."""
+
+
+class EnableRequest(Struct, frozen=True, kw_only=True):
+    """The storage `url`, the file with its credential, and other `settings` of the `backup` section."""
+
+    folder: Path
+    url: str
+    key_file: Path | None
+    settings: Mapping[str, Json]
+
+
+def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
+    """Commit the settings if they changed, and push main. Return the steps left for the operator, if any."""
+    check_storage_url(request.url)
+    clone = OperatorClone(request.folder)
+    if (branch := clone.branch()) == "main":
+        clone.fast_forward(_TITLE)
+    if has_uncommitted(request.folder, "mesh.yaml"):
+        raise CommandError("mesh.yaml has uncommitted changes\ncommit or discard them first")
+    checkout = open_mesh(request.folder)
+    if changes := _changed_files(checkout, request, ask):
+        write_changes(checkout, changes)
+        clone.commit(_TITLE, changes)
+    if branch != "main":
+        return [f"git push -u origin {branch}  # then merge it into main"]
+    propose = "git push origin HEAD:backups && git reset --keep origin/main  # if main is protected"
+    clone.git("push", "--quiet", "origin", "main", failed="the push to origin failed", fix=propose)
+    return []
+
+
+def _changed_files(
+    checkout: Checkout, request: EnableRequest, ask: AskSecret | None
+) -> dict[str, bytes | None]:
+    mesh, url = checkout.mesh, request.url
+    is_new = mesh.backup is None or mesh.backup.url != url
+    for node in mesh.nodes.values():
+        if storage_host(url) in (
+            node.address,
+            node.public,
+            f"{node.name}.{mesh.name}.internal",
+            "localhost",
+            "127.0.0.1",
+        ):
+            raise RefusedError(
+                f"the storage would be lost with the node {node.name}\nuse storage outside the mesh"
+            )
+    settings = {"url": url, **request.settings}
+    if "host-key" not in settings and (is_new or not (mesh.backup and mesh.backup.host_key)):
+        settings["host-key"] = find_host_key(url)
+    blob = checkout.files["mesh.yaml"]
+    with edit_errors("mesh.yaml"):
+        for key, value in settings.items():
+            blob = put_in_block(blob, "backup", key, value, None) if value else drop(blob, ["backup", key])
+    changes: dict[str, bytes | None] = {"mesh.yaml": blob}
+    if is_new or request.key_file or CREDENTIAL not in mesh.handed:
+        edit = hand_secret(
+            checkout, CREDENTIAL, lambda: read_credential(url, request.key_file, ask), new=True
+        )
+        changes |= edit.changes
+    for each in exposed_input_warnings(checkout, filter(None, [request.key_file])):
+        warn(each)
+    for refusal in checkout.with_files(changes).resolve()[1]:
+        lines = [f"{refusal.subject}: {refusal.message}", *(each.text for each in refusal.answers[:1])]
+        raise RefusedError(
+            "\n".join([*lines, "nothing was written"]), next((each.command for each in refusal.answers), None)
+        )
+    return {path: each for path, each in changes.items() if checkout.files.get(path) != each}
+
+
+def await_first_points(folder: Path, minutes: int, progress: Callable[[str], None]) -> MeshStatus | None:
+    """Wait until everything has a restore point. Return None if the deployment needs an approval first."""
+    started, status = monotonic(), collect_status(folder)
+    earlier = {each for node in status.nodes for each in node.conditions}
+    shown = ""
+    with quick_pulls({route_to(each.node, folder) for each in status.nodes if each.approved}):
+        while awaited := _awaited(status):
+            elapsed = monotonic() - started
+            for each in (*status.conditions, *(each for node in status.nodes for each in node.conditions)):
+                if each.reason is Reason.AWAITS_APPROVAL:
+                    return None
+                is_current = each not in earlier or elapsed > _NEW_CREDENTIAL_SECONDS
+                if each.reason in (Reason.BACKUP_FAILED, Reason.MAIN_REFUSED) and is_current:
+                    raise CommandError(
+                        f"{each.subject} {each.message}\nbackups stay enabled, and the node retries\n"
+                        "to change the URL or the credential:",
+                        "gitmesh backup enable URL --storage-key FILE",
+                    )
+            if elapsed > 60 * minutes:
+                raise CommandError(
+                    f"still waiting for {awaited} after {minutes} min\nbackups continue on the nodes",
+                    "gitmesh status",
+                )
+            if awaited != shown:
+                progress(f"waiting for {(shown := awaited)}")
+            sleep(_POLL_SECONDS)
+            status = collect_status(folder)
+    return status
+
+
+def _awaited(status: MeshStatus) -> str:
+    """Return what the first backups are waiting for, or "" if they are complete."""
+    if any(each.subject == MAIN for each in status.conditions):
+        return "the deployment"
+    nodes = [each for each in status.nodes if each.approved]
+    if behind := [each.node for each in nodes if not each.has_accepted(status.seq)]:
+        return f"a pull on {', '.join(behind)}"
+    missing = [
+        name for node in nodes for name, each in node.backups.sets.items() if each.due and not each.points
+    ]
+    return f"the first backup of {', '.join(missing)}" if missing else ""

@@ -1,0 +1,90 @@
+"""Take restore points on request, on this node or over SSH."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.nodes import access
+from gitmesh.app.nodes.access import Route
+from gitmesh.core.model.codec import encode
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Json
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.installation import read_installation
+from gitmesh.host.node.isolation import confine_network
+from gitmesh.host.node.programs import has_systemd, run
+from gitmesh.host.pull.backup_worker import BackupWorker
+from gitmesh.host.pull.local_node import LocalNode
+
+
+def select_sets(name: str | None, known: Sequence[str]) -> list[str]:
+    """Return the backup sets of the assignment or module `name`, or all. Raises `CommandError` for none."""
+    if not known:
+        raise CommandError(
+            "backups are not enabled, or no node has reported them yet", "gitmesh backup enable URL"
+        )
+    found = [each for each in known if name in (None, each, module_of(each))]
+    if not found:
+        hint = did_you_mean(name or "", [*known, *map(module_of, known)])
+        raise UsageError(f"`{name}` has no backups{hint}", "gitmesh backup list")
+    return found
+
+
+def routes_for(
+    name: str | None, on: str | None, root: Path, repo: Path | None, credentials: Path | None
+) -> list[Route]:
+    """Return the routes to the nodes that back up `name`. On a node outside a clone, that is this node."""
+    if on or root != Path("/") or (access.this_node(root) and repo is None and not access.in_a_clone()):
+        return [Route(on or access.HERE)]
+    from gitmesh.app.nodes.mesh_status import collect_status
+
+    nodes = {
+        each: node.node for node in collect_status(repo, credentials).nodes for each in node.backups.sets
+    }
+    return [
+        access.route_to(node, repo)
+        for node in sorted({nodes[each] for each in select_sets(name, list(nodes))})
+    ]
+
+
+@contextmanager
+def local_worker(root: Path, progress: Callable[[str], None]) -> Iterator[BackupWorker]:
+    """Yield this node's worker, then start a pull to publish its results."""
+    with access.node_errors("backup"), confine_network(root), RootDir(root) as files:
+        yield BackupWorker(LocalNode.read(read_installation(root), files, int(time.time())), progress)
+        if has_systemd(root):
+            run("systemctl", "start", "--no-block", SERVICE)
+
+
+def back_up_here(
+    root: Path, name: str | None, progress: Callable[[str], None], *, verify: bool
+) -> Iterator[Json]:
+    """Take restore points on this node, and yield a result for each (schemas/backups.json)."""
+    with local_worker(root, progress) as worker:
+        jobs = {each.name: each for each in worker.jobs()}
+        for each in select_sets(name, list(jobs)):
+            if name or jobs[each].scheduled:
+                status, failure = worker.run_now(each, verify=verify)
+                if failure:
+                    yield {"name": each, "cause": failure.cause, "error": failure.message}
+                else:
+                    yield {"name": each, "point": encode(status.points[-1], strict=True)}
+
+
+def remote_results(route: Route, arguments: Sequence[str]) -> list[Json]:
+    """Run `gitmesh backup run --format json` on a node and return its results."""
+    with access.missing_ssh_errors():
+        done = subprocess.run(
+            [*route.ssh(), access.root_command_line(arguments)], stdout=subprocess.PIPE, check=False
+        )
+    try:
+        return list(json.loads(done.stdout)["results"])
+    except (ValueError, KeyError):
+        raise CommandError(f"gitmesh backup run exited with {done.returncode} on {route.host}") from None

@@ -1,0 +1,213 @@
+"""`gitmesh backup`: enable backups, take restore points and list them."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from gitmesh.app.errors import CommandError
+from gitmesh.cli import completers
+from gitmesh.cli.node_options import hidden_root_option, on_option
+from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.report.safe import safe
+
+_name_argument = click.argument("name", required=False, shell_complete=completers.assignments_and_modules)
+storage_key_option = click.option(
+    "--storage-key",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="File with the storage credential: KEY_ID:SECRET, USER:PASSWORD or an SSH private key.",
+)
+host_key_option = click.option(
+    "--host-key",
+    metavar="KEY",
+    help="Public key of the SFTP server. Default: from known_hosts or the server.",
+)
+
+
+def prompt_for_secret(name: str) -> str:
+    return str(click.prompt(name, hide_input=True, err=True))
+
+
+@click.group(epilog="Example: gitmesh backup enable s3:https://s3.example.org/hellas")
+def backup() -> None:
+    """Enable, take and list encrypted backups."""
+
+
+@backup.command(epilog="Example: gitmesh backup enable s3:https://s3.example.org/hellas")
+@click.argument("url")
+@storage_key_option
+@host_key_option
+@click.option("--schedule", metavar="WHEN", help="When to back up, such as 'every 6h'. Default: 02:00.")
+@click.option("--append-only", is_flag=True, help="The storage refuses deletions, so keep every point.")
+@click.option(
+    "--wait",
+    type=click.IntRange(0),
+    default=60,
+    show_default=True,
+    metavar="MINUTES",
+    help="Wait this long for the first backups.",
+)
+@repo_option
+@format_option
+def enable(
+    url: str,
+    storage_key: Path | None,
+    host_key: str | None,
+    schedule: str | None,
+    append_only: bool,
+    wait: int,
+    repo: Path | None,
+    form: str,
+) -> None:
+    """Turn on nightly backups and take the first one.
+
+    URL is s3:https://HOST/BUCKET, sftp:USER@HOST:PATH or rest:https://HOST/PATH. The credential is read from
+    --storage-key, from restic's environment variables, or from a prompt. Every node receives it.
+
+    Commits and pushes the `backup` section of mesh.yaml, where you can also set retention and exclusions. No
+    service restarts. Run the command again to resume waiting or to change the storage.
+    """
+    from gitmesh.app.backup.enable import EnableRequest, await_first_points, commit_settings
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.core.model.codec import encode
+    from gitmesh.report.backups import backups_of, set_table
+
+    given = {
+        "host-key": " ".join((host_key or "").split()[:2]),
+        "schedule": schedule,
+        "append-only": append_only,
+    }
+    with report_errors_as(form):
+        folder, settings = open_mesh(repo).folder, {key: each for key, each in given.items() if each}
+        request = EnableRequest(folder=folder, url=url, key_file=storage_key, settings=settings)
+        steps, status = commit_settings(request, prompt_for_secret if is_interactive() else None), None
+        if wait and not steps:
+            _progress("the settings are pushed; backups continue if you stop waiting")
+            status = await_first_points(folder, wait, _progress)
+            steps = [] if status else ["gitmesh approve"]
+        steps += [] if status else [f"gitmesh backup enable {url}  # waits for the first backups"]
+        mesh = open_mesh(folder).mesh
+    if form == "json":
+        click.echo(
+            json.dumps(
+                {
+                    "v": 1,
+                    "url": url,
+                    "next": steps,
+                    **(encode(backups_of(status), strict=True) if status else {}),
+                }
+            )
+        )
+        return
+    _print([*set_table(backups_of(status), status.now), ""] if status else [])
+    click.echo(
+        "To recover the mesh, you need all of these. Keep a copy outside the mesh:\n"
+        f"  the location {url}\n  the storage credential\n"
+        f"  the recovery key and the root key (by default in ~/.gitmesh/{mesh.name})"
+    )
+    if not (mesh.backup and mesh.backup.append_only):
+        click.echo(
+            "Any node can delete these backups. To prevent that, use versioned or append-only storage."
+        )
+    _print(f"next: {each}" for each in steps)
+
+
+@backup.command(epilog="Example: gitmesh backup run gitea")
+@_name_argument
+@click.option("--verify", is_flag=True, help="Also restore each new point into scratch space.")
+@click.option("--due", is_flag=True, hidden=True)
+@on_option
+@repo_option
+@credentials_option
+@hidden_root_option
+@format_option
+def run(
+    name: str | None,
+    verify: bool,
+    due: bool,
+    on: str | None,
+    repo: Path | None,
+    credentials: Path | None,
+    root: Path,
+    form: str,
+) -> None:
+    """Take a restore point now.
+
+    NAME is a module or assignment. Default: everything that is backed up on a schedule. From another machine,
+    connects to the nodes with your SSH login. Exits with 1 if any backup fails.
+    """
+    from gitmesh.app.backup.run import back_up_here, local_worker, remote_results, routes_for
+    from gitmesh.app.nodes.access import HERE, run_remote
+    from gitmesh.report.backups import format_size
+
+    if due:
+        with local_worker(root, _progress) as worker:
+            worker.run_due()
+        return
+    arguments = ["backup run", f"--format={form}", *["--verify"] * verify, *(["--", name] if name else [])]
+    results: list[dict[str, Any]] = []
+    codes = []
+    with report_errors_as(form):
+        for route in routes_for(name, on, root, repo, credentials):
+            if route.host == HERE:
+                results += back_up_here(root, name, _progress, verify=verify)
+                continue
+            try:
+                if form == "json":
+                    results += remote_results(route, arguments)
+                else:
+                    codes.append(run_remote(route, arguments))
+            except CommandError as error:  # one unreachable node must not prevent the other backups
+                results.append({"name": route.host, "cause": "other", "error": error.message})
+    if form == "json":
+        click.echo(json.dumps({"v": 1, "results": results}))
+    for each in results if form != "json" else ():
+        if point := each.get("point"):
+            _print([f"{each['name']}: saved restore point {point['id']} ({format_size(point['size'])})"])
+        else:
+            _progress(f"error: {each['name']}: {each['error']}")
+    if any(codes) or any("error" in each for each in results):
+        sys.exit(1)
+
+
+@backup.command("list", epilog="Example: gitmesh backup list gitea")
+@_name_argument
+@repo_option
+@credentials_option
+@format_option
+def list_(name: str | None, repo: Path | None, credentials: Path | None, form: str) -> None:
+    """List backups, or the restore points of NAME.
+
+    NAME is a module or assignment. The list comes from the nodes' signed reports, so it needs no access to
+    the nodes or the storage.
+    """
+    from gitmesh.app.backup.run import select_sets
+    from gitmesh.app.nodes.mesh_status import collect_status
+    from gitmesh.core.model.backup import BackupReport
+    from gitmesh.core.model.codec import encode
+    from gitmesh.report.backups import backups_of, point_table, set_table
+
+    with report_errors_as(form):
+        status = collect_status(repo, credentials)
+        report = backups_of(status)
+        sets = {each: report.sets[each] for each in select_sets(name, list(report.sets))}
+    if form == "json":
+        click.echo(json.dumps({"v": 1, **encode(BackupReport(sets, report.uncovered), strict=True)}))
+    else:
+        _print(point_table(sets) if name else set_table(report, status.now))
+
+
+def _progress(line: str) -> None:
+    click.echo(safe(line), err=True)
+
+
+def _print(lines: Iterable[str]) -> None:
+    for line in lines:
+        click.echo(safe(line))

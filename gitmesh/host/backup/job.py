@@ -1,0 +1,156 @@
+"""Schedule and run the backup tasks of one application, recording each outcome before the next task."""
+
+from __future__ import annotations
+
+import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.backup import DAY
+from gitmesh.fsops import RootDir
+from gitmesh.host.backup.dumps import remove_helper_containers
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
+from gitmesh.host.backup.state import (
+    KEY_SPOOL,
+    SCRATCH,
+    VERIFY_SECONDS,
+    BackupTask,
+    SetState,
+    TaskFailure,
+    load_state,
+    save_state,
+)
+from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.fill.redact import without_secrets
+from gitmesh.host.node.disks import DISK_FULL_ERRNOS
+from gitmesh.host.node.home import BACKUP_CACHE, BusyError
+from gitmesh.host.node.isolation import may_reach
+from gitmesh.host.node.packages import install_package
+from gitmesh.host.node.programs import ContainerError, has_systemd
+from gitmesh.trust.secret import Secret
+
+_RETRY_SECONDS = (15, 60, 300, 900, 3600, 4 * 3600)
+"""The delays after consecutive failures. The last one repeats."""
+_PENDING_SECONDS = 300
+
+
+class BackupJob(ABC):
+    """The tasks of the backup set `name`, whose state is stored under `identity`. `secrets` are the IDs of
+    the passwords that it needs."""
+
+    scheduled = True
+
+    def __init__(
+        self, root: RootDir, bundle: OpenedBundle, name: str, identity: str, secrets: tuple[str, ...] = ()
+    ) -> None:
+        assert bundle.declaration.backup is not None
+        self.root, self.bundle, self.name, self.identity = root, bundle, name, identity
+        self.spec, self.in_containers = bundle.declaration.backup, has_systemd(root.path)
+        self.state = load_state(root, identity)
+        values = {each: bundle.values.secrets.get(each) for each in (self.spec.credential, *secrets)}
+        self.has_secrets = all(values.values())
+        settings = (self.spec.settings, {id_: each and each.version for id_, each in values.items()})
+        digest = hashlib.sha256(repr(settings).encode()).hexdigest()
+        if self.state.settings != digest:  # new settings may fix a failure
+            self.state = replace(self.state, settings=digest, opened=False, failures={})
+        if self.state.url != self.spec.settings.url:
+            self.state = SetState(settings=digest, url=self.spec.settings.url)
+
+    @abstractmethod
+    def backup_due(self) -> int | None:
+        """Return when the next backup should start, or None if none should."""
+
+    @abstractmethod
+    def perform(self, task: BackupTask, now: int, *, manual: bool) -> None:
+        """Do the work of `task` and update `state.status`. `SCRATCH` is empty, private and cleaned up."""
+
+    def due_times(self) -> dict[BackupTask, int]:
+        """Return the start time of each pending task."""
+        state, status = self.state, self.state.status
+        if not self.has_secrets:
+            return {}
+        times: dict[BackupTask, int | None] = {BackupTask.OPEN: 0}
+        if state.opened:
+            may_prune = not (
+                state.pruned or self.spec.settings.append_only or BackupTask.VERIFY in state.failures
+            )
+            times = {
+                BackupTask.BACKUP: self.backup_due(),
+                BackupTask.VERIFY: status.verified + VERIFY_SECONDS if status.points else None,
+                BackupTask.PRUNE: 0 if may_prune else None,
+            }
+        return {
+            task: state.failures[task].retry if task in state.failures else at
+            for task, at in times.items()
+            if at is not None
+        }
+
+    def run(self, task: BackupTask, now: int, *, manual: bool = False) -> TaskFailure | None:
+        """Run `task` and return its failure, if any. Raises `OSError` if the state cannot be saved."""
+        state = self.state
+        count = state.failures[task].count if task in state.failures else 0
+        delay = _RETRY_SECONDS[min(count, len(_RETRY_SECONDS) - 1)]
+        if task is BackupTask.VERIFY and count > 1:
+            delay = DAY  # each attempt downloads everything
+        failure = TaskFailure(BackupCause.INTERRUPTED, "the process was interrupted", count + 1, now + delay)
+        others = {name: each for name, each in state.failures.items() if name != task}
+        with self._empty_scratch():
+            # Record the failure first, because a killed process cannot.
+            state.failures, state.running = {**others, task: state.failures.get(task, failure)}, task
+            state.failures[task] = replace(state.failures[task], count=failure.count, retry=failure.retry)
+            save_state(self.root, self.identity, state)
+            try:
+                if self.in_containers:
+                    install_package("restic")
+                self.perform(task, now, manual=manual)
+            except (BackupError, ContainerError, BusyError, OSError) as error:
+                message = without_secrets(" ".join(str(error).split()), self.bundle)
+                failure = replace(failure, cause=_cause_of(error), message=message)
+                if failure.cause == BackupCause.PENDING:
+                    failure = replace(failure, retry=now + min(delay, _PENDING_SECONDS))
+                state.failures[task] = failure
+            else:
+                state.failures, state.opened = others, True
+                state.pruned = task is BackupTask.PRUNE or (state.pruned and task is not BackupTask.VERIFY)
+        state.running = ""
+        save_state(self.root, self.identity, state)
+        return state.failures.get(task)
+
+    def secret(self, id_: str) -> Secret:
+        if id_ not in self.bundle.values.secrets:
+            raise BackupError(f"the vault has not delivered {id_}", BackupCause.PENDING)
+        return self.bundle.values.secrets[id_].value
+
+    def storage(self) -> BackupStorage:
+        url = self.spec.settings.url
+        if not may_reach(storage_host(url)):
+            raise BackupError("a node in a directory (--root) uses only storage on this machine")
+        cache = self.root.path.absolute() / BACKUP_CACHE / "restic"
+        return BackupStorage(url, self.secret(self.spec.credential), self.spec.settings.host_key, cache)
+
+    @contextmanager
+    def _empty_scratch(self) -> Iterator[None]:
+        self._clean_up()
+        self.root.make_directory(BACKUP_CACHE, 0o700)
+        self.root.make_directory(SCRATCH, 0o700)
+        try:
+            yield
+        finally:
+            self._clean_up()
+
+    def _clean_up(self) -> None:
+        if self.in_containers and self.root.entries(SCRATCH):
+            remove_helper_containers()
+        for each in (KEY_SPOOL, SCRATCH):
+            self.root.remove_tree(each)
+
+
+def _cause_of(error: Exception) -> BackupCause:
+    if isinstance(error, BackupError):
+        return error.cause
+    if isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS:
+        return BackupCause.DISK_FULL
+    return BackupCause.PENDING if isinstance(error, BusyError) else BackupCause.OTHER

@@ -1,0 +1,75 @@
+"""Maintain the logins with which other nodes dump this node's databases.
+
+An application's own login cannot read tables with forced row security, or routines of its other login.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from gitmesh.core.model.backup import dump_login
+from gitmesh.host.adapters.base import Backend, RejectedError
+from gitmesh.host.adapters.mariadb import MariaDB
+from gitmesh.host.adapters.mariadb_session import password_hash
+from gitmesh.host.adapters.postgres import Postgres, set_password
+from gitmesh.host.adapters.postgres_session import quote_identifier
+from gitmesh.trust.secret import Secret
+
+_POSTGRES_LOGINS = """SELECT rolname, rolcanlogin AND EXISTS (
+  SELECT FROM pg_auth_members m JOIN pg_roles owner ON owner.oid = m.roleid
+  WHERE m.member = login.oid AND login.rolname = :prefix || owner.rolname)
+FROM pg_roles login WHERE starts_with(rolname, :prefix)"""
+_MARIADB_LOGINS = "SELECT User, authentication_string FROM mysql.user WHERE User LIKE %s"
+_SYSTEM_DATABASES = {"postgres", "information_schema", "mysql", "performance_schema", "sys"}
+
+
+def reconcile_dump_logins(engine: str, backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
+    """Give each database in `passwords` a dump login, drop all others, and return the server's databases.
+
+    Raises the errors of `host.adapters.base`.
+    """
+    reconcile = _reconcile_postgres if engine == "postgres" else _reconcile_mariadb
+    return reconcile(backend, passwords) - _SYSTEM_DATABASES
+
+
+def _reconcile_postgres(backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
+    with Postgres().admin_session(backend, "postgres") as session:
+        databases = {str(row[0]) for row in session.run("SELECT datname FROM pg_database WHERE NOT datistemplate")}
+        is_member = {str(name): each for name, each in session.run(_POSTGRES_LOGINS, prefix=dump_login(""))}
+        for login in is_member.keys() - set(map(dump_login, passwords)):
+            session.run(f"ALTER ROLE {quote_identifier(login)} NOLOGIN")
+            with suppress(RejectedError):  # the role owns an object
+                session.run(f"DROP ROLE {quote_identifier(login)}")
+        for name in sorted(databases & passwords.keys()):
+            login, role = dump_login(name), quote_identifier(dump_login(name))
+            session.run("BEGIN")
+            if login not in is_member:
+                session.run(f"CREATE ROLE {role}")
+            if not is_member.get(login):
+                session.run(f"ALTER ROLE {role} LOGIN BYPASSRLS")
+                session.run(f"GRANT {quote_identifier(name)}, pg_read_all_settings TO {role}")
+            set_password(session, login, passwords[name])
+            session.run("COMMIT")
+    return databases
+
+
+def _reconcile_mariadb(backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
+    with MariaDB().admin_session(backend) as session:
+        hashes = {str(user): stored for user, stored in session.run(_MARIADB_LOGINS, dump_login("%"))}
+        for login in hashes.keys() - set(map(dump_login, passwords)):
+            session.run("DROP USER %s", login)
+        for name, password in passwords.items():
+            login, target = dump_login(name), "`{}`.*".format(name.replace("_", r"\_"))
+            if hashes.get(login) == password_hash(password):
+                continue
+            session.set_password("CREATE USER IF NOT EXISTS %s ACCOUNT LOCK", login)
+            session.run(f"GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, LOCK TABLES ON {target} TO %s", login)
+            try:
+                session.run(f"GRANT SHOW CREATE ROUTINE ON {target} TO %s", login)
+            except RejectedError:  # before MariaDB 11.3
+                session.run("GRANT SELECT ON mysql.proc TO %s", login)
+            # The password comes last, so that an interrupted run is repeated.
+            unlock = "ALTER USER %s IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK PASSWORD EXPIRE NEVER"
+            session.set_password(unlock, login, password_hash(password))
+        return {str(row[0]) for row in session.run("SHOW DATABASES")}

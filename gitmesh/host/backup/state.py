@@ -1,0 +1,107 @@
+"""What a node remembers about each application's backups, and which task is due next.
+
+The repositories are authoritative: if a state file is lost, the node lists them again.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import suppress
+from datetime import datetime
+from enum import StrEnum
+
+from msgspec import Struct, field
+
+from gitmesh.core.model import codec
+from gitmesh.core.model.backup import DAY, BackupStatus
+from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.schedule import seconds
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.home import BACKUP_CACHE, BACKUPS
+from gitmesh.host.node.programs import ContainerError, run
+
+SCRATCH = f"{BACKUP_CACHE}/scratch"
+RUN = "run/gitmesh/backup"
+"""The in-memory directory that a worker locks, so that a node runs one task at a time."""
+KEY_SPOOL = f"{RUN}/point"
+VERIFY_SECONDS = 7 * DAY
+_UPGRADE_POINT_SECONDS = 3600
+"""How long a restore point permits its upgrade."""
+
+
+class BackupTask(StrEnum):
+    """A step of an application's backups, in order. `open` creates and lists its repositories."""
+
+    OPEN = "open"
+    BACKUP = "backup"
+    VERIFY = "verify"
+    PRUNE = "prune"
+
+
+class TaskFailure(Struct, frozen=True):
+    """The last of `count` consecutive failures, which is retried at the time `retry`."""
+
+    cause: str
+    message: str
+    count: int
+    retry: int
+
+
+class SetState(Struct, kw_only=True):
+    """The backup state of one application. `settings` is a digest of the settings that it applies to."""
+
+    settings: str = ""
+    url: str = ""
+    opened: bool = False
+    pruned: bool = True
+    status: BackupStatus = BackupStatus()
+    verified_point: str = ""
+    failures: dict[str, TaskFailure] = field(default_factory=dict)
+    running: str = ""
+    """The task in progress, or the task that was killed if no worker is running."""
+    upgrade: str = ""
+    upgrade_until: int = 0
+
+
+def load_state(root: RootDir, identity: str) -> SetState:
+    try:
+        return codec.decode(SetState, json.loads(root.read(f"{BACKUPS}/{identity}.json")))
+    except (FileNotFoundError, ValueError, codec.DecodeError):
+        return SetState()
+
+
+def save_state(root: RootDir, identity: str, state: SetState) -> None:
+    root.write(f"{BACKUPS}/{identity}.json", json.dumps(codec.encode(state)).encode(), 0o600)
+
+
+def upgrade_request(identity: str) -> str:
+    """Return the file that names the upgrade for which a restore point is wanted."""
+    return f"{BACKUPS}/{identity}.upgrade"
+
+
+def has_upgrade_point(root: RootDir, declaration: Declaration, id_: str, upgrade: str) -> bool:
+    """Return whether `upgrade` may start: it has a recent point, or no backups. If not, request a point."""
+    if declaration.backup is None or id_ not in declaration.backup.sets:
+        return True
+    identity = declaration.assignments[id_].as_
+    state = load_state(root, identity)
+    if state.upgrade == upgrade and time.time() < state.upgrade_until:
+        return True
+    root.update(upgrade_request(identity), upgrade.encode())
+    return False
+
+
+def permit_upgrade(state: SetState, upgrade: str) -> None:
+    state.upgrade, state.upgrade_until = upgrade, int(time.time()) + _UPGRADE_POINT_SECONDS
+
+
+def next_backup(schedule: str, after: int) -> int:
+    """Return the schedule's first time after `after`, or a day later if systemd cannot compute one."""
+    if schedule.startswith("every "):
+        return after + seconds(schedule.removeprefix("every "))
+    with suppress(ContainerError, ValueError):
+        shown = run("env", "TZ=UTC", "systemd-analyze", "calendar", f"--base-time=@{after}", schedule).stdout
+        _, day, clock, *_ = shown.partition("Next elapse:")[2].split()
+        return int(datetime.fromisoformat(f"{day}T{clock}Z").timestamp())
+    return after + DAY

@@ -1,0 +1,217 @@
+"""The backup tasks of an application, which use its data as it was last applied on this node."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.core.data.marker import AwaitedContent, Marker
+from gitmesh.core.model.backup import BackupStatus, Manifest, Point
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.schedule import seconds
+from gitmesh.fsops import exclusive_lock
+from gitmesh.host.backup.job import BackupJob
+from gitmesh.host.backup.pause import paused_containers
+from gitmesh.host.backup.points import expire_points, list_points, repository_of, retained_points
+from gitmesh.host.backup.restic import BackupError, Repository
+from gitmesh.host.backup.state import (
+    SCRATCH,
+    BackupTask,
+    next_backup,
+    permit_upgrade,
+    save_state,
+    upgrade_request,
+)
+from gitmesh.host.backup.take import PointRequest, take_point
+from gitmesh.host.backup.verify import verify_point
+from gitmesh.host.data.store import expected_in
+from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.fill.result import FilledDirectory
+from gitmesh.host.node.data_lock import data_lock, is_fenced
+from gitmesh.host.node.home import HOME, BusyError
+from gitmesh.host.node.markers import folder_of, marker_in
+from gitmesh.host.node.programs import ContainerError, has_systemd
+from gitmesh.host.pull.last_applied import last_applied
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.steps.verify import reopen
+from gitmesh.host.runtimes.images import fetch_image
+
+
+def without_pulls(node: LocalNode) -> AbstractContextManager[None]:
+    """Block pulls. Without systemd, backups run inside the pull, which already holds this lock."""
+    return exclusive_lock(node.root.path / HOME) if has_systemd(node.root.path) else nullcontext()
+
+
+class ApplicationBackup(BackupJob):
+    """The backups of the assignment `id_`."""
+
+    def __init__(self, node: LocalNode, bundle: OpenedBundle, id_: str) -> None:
+        assert bundle.declaration.backup is not None
+        self._node, self._set = node, bundle.declaration.backup.sets[id_]
+        self._declared = bundle.declaration.assignments[id_]
+        super().__init__(node.root, bundle, id_, self._declared.as_, self._set.passwords)
+        self._generation, self.scheduled = len(self._set.passwords), self._set.scheduled
+        self._in_transfer = any(each.as_ == self.identity for each in bundle.declaration.transfers.values())
+
+    def backup_due(self) -> int | None:
+        if self.root.exists(upgrade_request(self.identity)):
+            return 0
+        history = self._node.state.run_histories().get(self.name)
+        has_worked = history is not None and history.worked
+        return self.state.status.due if self.scheduled and has_worked else None
+
+    def due_times(self) -> dict[BackupTask, int]:
+        times = super().due_times()
+        if self._in_transfer:  # a restore may be reading an expired point
+            times.pop(BackupTask.PRUNE, None)
+        if not any(each.generation == self._generation for each in self.state.status.points):
+            times.pop(BackupTask.VERIFY, None)
+            times.pop(BackupTask.PRUNE, None)
+        return times
+
+    def perform(self, task: BackupTask, now: int, *, manual: bool) -> None:
+        match task:
+            case BackupTask.OPEN:
+                self._open(now)
+            case BackupTask.BACKUP:
+                with data_lock(self.root.path, self.identity):
+                    self._back_up(now, "manual" if manual else "schedule")
+            case BackupTask.VERIFY:
+                self._verify(now)
+            case BackupTask.PRUNE:
+                self._prune()
+
+    def _repository(self, generation: int) -> Repository:
+        password = self.secret(self._set.passwords[generation - 1])
+        return repository_of(self.storage(), self.identity, generation, password)
+
+    def _list(self) -> tuple[Point, ...]:
+        generations = range(1, self._generation + 1)
+        return tuple(point for each in generations for point in list_points(self._repository(each), each))
+
+    def _open(self, now: int) -> None:
+        self._repository(self._generation).ensure()
+        points, before = self._list(), self.state.status
+        own = [each for each in points if each.generation == self._generation]
+        due = next_backup(self.spec.settings.schedule, min(now, own[-1].time)) if own else now
+        status = before if set(own) & set(before.points) else BackupStatus()
+        self.state.status = replace(status, points=points, due=due if self.scheduled else 0)
+
+    def _back_up(self, now: int, reason: str) -> None:
+        upgrade, status = self.root.read_if_there(upgrade_request(self.identity)), self.state.status
+        if (
+            is_fenced(self.root.path, self.identity)
+            or self._declared.moving
+            or (self._in_transfer and not upgrade)
+        ):
+            raise BusyError("its data is being moved or restored")
+        with without_pulls(self._node):
+            request = self._request(now, "upgrade" if upgrade else reason)
+        for spec, _ in request.databases.values() if self.in_containers else ():
+            self._fetch_image(spec.image)
+        point = take_point(self.root, self._repository(self._generation), request)
+        due = next_backup(self.spec.settings.schedule, now) if self.scheduled else 0
+        self.state.status = replace(status, points=(*status.points, point), due=due)
+        if upgrade:
+            permit_upgrade(self.state, upgrade.decode())
+            save_state(self.root, self.identity, self.state)  # or a pull could repeat the request
+            self.root.remove(upgrade_request(self.identity))
+
+    def _request(self, now: int, reason: str) -> PointRequest:
+        """Describe the applied version, which differs from the declared one while an upgrade waits."""
+        node, chosen = self._node, self._set
+        filled = last_applied(node).get(self.name)
+        if filled is None:
+            raise BusyError("it has not started on this node")
+        applied = node.state.applied().assignments[self.name]
+        source = reopen(node, node.state.accepted(applied.bundle or None) or {}, Notes(), older_root=True)
+        commit = source.verified.approval.source.commit if source else ""
+        folders = {
+            name: self._checked_path(each)
+            for name, each in filled.directories.items()
+            if name in chosen.directories or name not in self._declared.directories
+        }
+        earlier = [each.time for each in self.state.status.points if each.generation == self._generation]
+        return PointRequest(
+            manifest=Manifest(
+                assignment=self.name,
+                commit=commit,
+                images={name: each.image for name, each in filled.spec.containers.items()},
+                directories=folders,
+                was={name: each.was for name, each in filled.spec.directories.items() if each.was},
+            ),
+            point=Point(generation=self._generation, time=now, id="", reason=reason, commit=commit),
+            exclude={name: chosen.directories.get(name, ()) for name in folders},
+            databases={name: (each, self.secret(each.password)) for name, each in chosen.databases.items()},
+            keys={name: self.secret(id_) for name, id_ in chosen.keys.items()},
+            previous=max((each for each in earlier if each <= now), default=0),
+            pause=partial(self._pause, applied.digest),
+            max_pause=seconds(self.spec.settings.max_pause),
+            in_containers=self.in_containers,
+        )
+
+    def _checked_path(self, directory: FilledDirectory) -> str:
+        """Return a directory's path if its data is present. restic would save an unmounted disk as empty."""
+        path, marker = Path(self.root.shown(directory.location)).resolve(), directory.marker
+        expected = marker and expected_in(self.root, folder_of(marker.as_, marker.directory))
+        if directory.moving or isinstance(expected, AwaitedContent):
+            raise BusyError(f"the data of {directory.location} has not arrived")
+        if not path.is_dir() or (
+            isinstance(expected, Marker) and marker_in(self.root, directory.location) != expected
+        ):
+            raise BackupError(f"{directory.location} is missing its data")
+        return str(path)
+
+    @contextmanager
+    def _pause(self, digest: str) -> Iterator[None]:
+        """Pause the containers. No pull runs meanwhile, so nothing checks their health or replaces them."""
+        with without_pulls(self._node):
+            applied = self._node.state.applied().assignments.get(self.name)
+            if applied is None or applied.digest != digest:
+                raise BusyError("a deployment changed it during the backup")
+            prefix, limit = (
+                f"{self.bundle.declaration.name}.{module_of(self.name)}.",
+                seconds(self.spec.settings.max_pause),
+            )
+            with paused_containers(self.root, prefix, limit) if self.in_containers else nullcontext():
+                yield
+
+    def _verify(self, now: int) -> None:
+        point, scratch = self.state.status.points[-1], self.root.path.absolute() / SCRATCH
+        fetch = self._fetch_image if self.in_containers else None
+        restored = verify_point(self._repository(point.generation), point, scratch, fetch)
+        self.state.status = replace(
+            self.state.status, points=self._list(), verified=now, read_only=not restored
+        )
+        self.state.verified_point = point.id
+
+    def _prune(self) -> None:
+        points = self.state.status.points
+        kept = retained_points(points, self.spec.settings.keep)
+        expired = {each for each in points if each not in kept and each.id != self.state.verified_point}
+        for generation in sorted({self._generation, *(each.generation for each in expired)}):
+            expire_points(self._repository(generation), generation, expired)
+        self.state.status = replace(self.state.status, points=tuple(sorted(set(points) - expired)))
+
+    def _fetch_image(self, image: str) -> None:
+        while True:
+            try:
+                declaration, values, deadline = (
+                    self.bundle.declaration,
+                    self.bundle.values,
+                    time.monotonic() + 60,
+                )
+                return fetch_image(
+                    self.root, declaration, values, image=image, now=self._node.now, deadline=deadline
+                )
+            except ContainerError as error:
+                if error.reason is not Reason.AWAITS_IMAGE:
+                    raise
+            time.sleep(5)

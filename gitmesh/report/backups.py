@@ -1,0 +1,81 @@
+"""Render the nodes' restore points, and the data that no backup covers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from gitmesh.core.model.backup import BackupReport, BackupStatus
+from gitmesh.core.model.declaration import MESH_MODULE
+from gitmesh.core.model.ids import assignment_of
+from gitmesh.report.status import MeshStatus, format_age
+from gitmesh.report.wording import in_utc, join_with_and
+
+
+def backups_of(status: MeshStatus) -> BackupReport:
+    """Merge the nodes' reports. A node counts only for its own assignments, and the vault's for the mesh."""
+    sets: dict[str, BackupStatus] = {}
+    uncovered: dict[str, str] = {}
+    for node in status.nodes:
+        own = {*node.assignments, *([MESH_MODULE] if status.vault in node.assignments else [])}
+        sets |= {name: each for name, each in node.backups.sets.items() if name in own}
+        uncovered |= {name: why for name, why in node.backups.uncovered.items() if assignment_of(name) in own}
+    return BackupReport(dict(sorted(sets.items())), uncovered)
+
+
+def backup_summary(status: MeshStatus) -> Iterator[str]:
+    """Yield the lines for `gitmesh status`, with the ages of the least recent backup and verification."""
+    report = backups_of(status)
+    sets = {name: each for name, each in report.sets.items() if each.due}
+    if saved := {name: each for name, each in sets.items() if each.points}:
+        oldest = _ago(min(each.points[-1].time for each in saved.values()), status.now)
+        verified = _verification(min(saved.values(), key=lambda each: each.verified), status.now)
+        yield f"backed up: {join_with_and(saved)} (last backup: {oldest}; verified: {verified})"
+    if missing := [name for name in sets if name not in saved]:
+        yield f"no backup yet: {join_with_and(missing)}"
+    yield from _uncovered_lines(report)
+
+
+def set_table(report: BackupReport, now: int) -> Iterator[str]:
+    """Yield a row for each application, followed by the uncovered data."""
+    rows = [("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP")]
+    for name, each in report.sets.items():
+        last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
+        due = in_utc(max(each.due, now)) if each.due else "before upgrades"
+        rows.append((name, _ago(last, now), size, str(len(each.points)), _verification(each, now), due))
+    yield from _aligned(rows)
+    yield from _uncovered_lines(report)
+
+
+def point_table(sets: Mapping[str, BackupStatus]) -> Iterator[str]:
+    """Yield a row for each restore point, oldest first."""
+    rows = [
+        (name, each.id, in_utc(each.time), format_size(each.size), each.reason, each.commit[:12])
+        for name, status in sets.items()
+        for each in status.points
+    ]
+    return _aligned([("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), *rows])
+
+
+def format_size(size: int) -> str:
+    power = min(4, max(0, size.bit_length() - 1) // 10)
+    return f"{size / 1024**power:.1f} {'KMGT'[power - 1]}iB" if power else f"{size} B"
+
+
+def _uncovered_lines(report: BackupReport) -> Iterator[str]:
+    for why in sorted(set(report.uncovered.values())):
+        names = sorted(name for name, each in report.uncovered.items() if each == why)
+        yield f"not backed up: {join_with_and(names, 12)} ({why})"
+
+
+def _verification(status: BackupStatus, now: int) -> str:
+    return _ago(status.verified, now) + (", read but not restored" if status.read_only else "")
+
+
+def _ago(time: int, now: int) -> str:
+    """Round up to minutes, so that `status --watch` does not redraw every second."""
+    return f"{format_age(max(60, now - time))} ago" if time else "never"
+
+
+def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)

@@ -1,0 +1,209 @@
+"""`gitmesh backup` on a mesh of folder nodes, with real restic and a REST server."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import jsonschema_rs
+import pytest
+from click.testing import CliRunner, Result
+
+from gitmesh import fsops
+from gitmesh.assets import asset
+from gitmesh.cli.main import cli
+from gitmesh.core.model.backup import DAY
+from gitmesh.core.model.condition import Reason
+from gitmesh.host.backup.state import SCRATCH
+from gitmesh.host.pull.metrics import write_metrics
+from gitmesh.trust.declaration_bytes import read_declaration
+from tests.host.backup.storage_servers import PASSWORD, USER, rest_storage
+from tests.host.settled_mesh import Faults, deployed_files, recording_operations
+from tests.world import World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+APP, DATA, URL = "notes@athens", "var/lib/mesh/notes/data", "rest:http://127.0.0.9:1"
+MODULE = f"""\
+module: notes
+requires:
+  data: {{host: directory, owner: '0:0', mode: '0700'}}
+  cache: {{host: volume}}
+  key: {{module: secret, takes: never}}
+containers:
+  notes:
+    image: docker.io/library/notes:1.0@sha256:{"a" * 64}
+    upgrade: {{major: automatic}}
+    files: {{/key: '${{key:value}}'}}
+    mounts: {{/data: data, /cache: cache}}
+"""
+
+
+def gitmesh(world: World, *arguments: str) -> Result:
+    login = {"RESTIC_REST_USERNAME": USER, "RESTIC_REST_PASSWORD": PASSWORD}
+    return CliRunner().invoke(cli, [*arguments, f"--repo={world.mesh}"], env=login, catch_exceptions=False)
+
+
+def backup(world: World, *arguments: str) -> Any:
+    document = json.loads(gitmesh(world, "backup", *arguments, "--format=json").stdout)
+    jsonschema_rs.validate(json.loads((asset("schemas") / "backups.json").read_text()), document)
+    return document
+
+
+def run_on(world: World, node: str, *options: str) -> Any:
+    return backup(world, "run", "notes", f"--root={world.root(node)}", *options)["results"][0]
+
+
+def deploy(world: World) -> None:
+    world.commit_push()
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+
+
+def declared(world: World, node: str) -> Any:
+    return read_declaration(world.deployed()[f"nodes/{node}/declaration.json"])
+
+
+@pytest.fixture
+def notes(tmp_path: Path) -> Iterator[World]:
+    """A mesh with one application, whose backups are enabled but not pulled yet."""
+    world = World.begin(tmp_path / "world", int(time.time()))
+    git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
+    world.write("modules/notes/module.yaml", MODULE)
+    world.write("assignments/athens/notes.yaml", "{}\n")
+    deploy(world)
+    world.round()
+    (world.root("athens") / DATA / "note").write_text("first")
+    with rest_storage(tmp_path / "storage") as storage:
+        backup(world, "enable", storage.url, "--wait=0")
+        world.deploy()
+        world.pull("delphi")
+        yield world
+
+
+@pytest.mark.rule("C3")
+def test_nodes_receive_only_their_own_passwords(world: World) -> None:
+    before = {node: declared(world, node).assignments for node in ("athens", "sparta", "delphi")}
+    backup(world, "enable", URL, "--wait=0")
+    world.edit("mesh.yaml", ["backup", "exclude"], ["gitea.config", "gitea@athens.data/tmp"])
+    deploy(world)
+    for node, assignments in before.items():
+        assert declared(world, node).assignments == assignments
+        assert {
+            each.partition(".")[0] for each in declared(world, node).secrets if "mesh-backup" in each
+        } <= assignments.keys()
+    athens, sparta = declared(world, "athens").backup, declared(world, "sparta").backup
+    gitea = athens.sets["gitea@athens"]
+    assert (gitea.directories, set(gitea.keys)) == ({"data": ("tmp",)}, {"key", "admin"})
+    assert set(athens.uncovered) == {"gitea@athens.config"}
+    assert gitea.databases["database"] in sparta.served and not sparta.sets["postgres@sparta"].scheduled
+    assert set(declared(world, "delphi").backup.sets) == {"caddy@delphi"}
+    schema = json.loads((asset("schemas") / "declaration.json").read_text())
+    jsonschema_rs.validate(schema, json.loads(world.deployed()["nodes/sparta/declaration.json"]))
+    assert gitmesh(world, "plan", "--base=HEAD~2").exit_code == 0
+
+
+def test_invalid_input_writes_nothing(world: World) -> None:
+    head = git(world.mesh, "rev-parse", "HEAD")
+    for arguments in (
+        ["rest:http://u:GMCANARY@127.0.0.9"],
+        ["/mnt"],
+        ["rest:http://localhost"],
+        [URL, "--schedule=25:00"],
+    ):
+        result = gitmesh(world, "backup", "enable", "--wait=0", *arguments)
+        assert result.exit_code in (2, 3) and "GMCANARY" not in result.output
+    assert (git(world.mesh, "rev-parse", "HEAD"), git(world.mesh, "status", "-s")) == (head, "")
+
+
+@pytest.mark.real
+def test_first_backup_is_listed_and_an_upgrade_waits_for_another(notes: World, tmp_path: Path) -> None:
+    pulled = notes.pull("athens")
+    assert not pulled.conditions
+    listed = backup(notes, "list", "notes")
+    assert listed["sets"][APP]["verified"] and list(listed["uncovered"]) == [f"{APP}.cache"]
+    assert f"{APP}.cache" in gitmesh(notes, "status").output
+    for result in (pulled, None):
+        write_metrics(tmp_path / "metrics", result, 0, notes.now)
+        assert f'gitmesh_backup_uncovered{{name="{APP}.cache"}} 1' in (tmp_path / "metrics").read_text()
+    old = git(notes.mesh, "rev-parse", "HEAD")
+    notes.write("modules/notes/module.yaml", MODULE.replace("1.0@sha256:a", "2.0@sha256:b"))
+    notes.pass_time(600)
+    deploy(notes)
+    assert [each.reason for each in notes.pull("athens").conditions] == [Reason.AWAITS_BACKUP]
+    assert not notes.pull("athens").conditions
+    points = backup(notes, "list")["sets"][APP]["points"]
+    assert [(each["reason"], each["commit"]) for each in points] == [("schedule", old), ("upgrade", old)]
+
+
+@pytest.mark.system
+@pytest.mark.real
+def test_failures_are_reported_without_failing_the_service(notes: World, tmp_path: Path) -> None:
+    notes.pull("athens")
+    data = notes.root("athens") / DATA
+    data.rename(tmp_path / "unmounted")
+    data.mkdir()
+    assert "error" in run_on(notes, "athens")
+    (tmp_path / "unmounted").rename(data)
+    next(tmp_path.glob("storage/notes*")).rename(tmp_path / "lost")
+    pulled = notes.pull("athens", notes.now + 2 * DAY)
+    assert {each.reason for each in pulled.conditions} == {Reason.BACKUP_FAILED, Reason.BACKUP_OVERDUE}
+    assert not pulled.failed and gitmesh(notes, "status").exit_code == 1
+    assert "point" in run_on(notes, "athens")
+    assert not notes.pull("athens", notes.now + 60).conditions
+
+
+@pytest.mark.system
+@pytest.mark.real
+def test_points_survive_a_rename_and_the_loss_of_their_node(notes: World) -> None:
+    notes.pull("athens")
+    (first,) = backup(notes, "list")["sets"][APP]["points"]
+    for command in (("node", "revoke", "athens"), ("move", APP, "sparta")):
+        result = gitmesh(notes, *command)
+        assert result.exit_code == 0, result.output
+    deploy(notes)
+    for node in ("delphi", "sparta"):
+        notes.pull(node)
+    assert backup(notes, "list")["sets"]["notes@sparta"]["points"] == [first]
+    assert len(declared(notes, "sparta").backup.sets["notes@sparta"].passwords) == 2
+    assert run_on(notes, "sparta")["cause"] == "pending"
+    assert gitmesh(notes, "node", "rename", "sparta", "argos").exit_code == 0
+    deploy(notes)
+    assert (
+        CliRunner().invoke(cli, ["enrol", "argos", "--renamed", f"--root={notes.root('sparta')}"]).exit_code
+        == 0
+    )
+    for node in ("delphi", "sparta"):
+        notes.pull(node)
+    assert backup(notes, "list")["sets"]["notes@argos"]["points"] == [first]
+    assert len(declared(notes, "argos").backup.sets["notes@argos"].passwords) == 2
+
+
+@pytest.mark.system
+@pytest.mark.real
+def test_a_kill_at_each_durable_step_leaves_data_and_points_intact(notes: World) -> None:
+    notes.pull("athens")
+    root = notes.root("athens")
+    before = deployed_files(root)
+    with recording_operations() as operations:
+        run_on(notes, "athens")
+    reasons = set()
+    for step in (
+        number for number, each in enumerate(operations, 1) if each.startswith(("rename", "unlink", "remove"))
+    ):
+        if (child := os.fork()) == 0:
+            try:
+                fsops.fault = Faults(step, killed=True)
+                run_on(notes, "athens")
+            finally:
+                os._exit(0)
+        assert os.WIFSIGNALED(os.waitpid(child, 0)[1])
+        reasons |= {each.reason for each in notes.pull("athens").conditions}
+        assert deployed_files(root) == before
+        assert "point" in run_on(notes, "athens")
+        assert not (root / SCRATCH).exists() and not notes.pull("athens").conditions
+    assert reasons == {Reason.BACKUP_FAILED}
+    assert "point" in run_on(notes, "athens", "--verify")

@@ -1,0 +1,179 @@
+"""Backups with podman, systemd and S3, of an application whose two databases are on another node.
+
+The tests share state and run in order. Set GITMESH_BACKUP_MB to the larger data size that is measured.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from tests.host.backup.storage_servers import CREDENTIAL, PASSWORD, USER, WEED, seaweedfs_command
+from tests.lab.image import Image
+from tests.lab.lab import lab
+from tests.lab.mesh import FIRST_NODE, LabMesh
+from tests.lab.network import MESH
+from tests.lab.registry import Registry
+from tests.lab.software import images
+from tests.lab.test_postgres_upgrade import INIT
+from tests.real import require
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+URL, APP, CONTAINER = f"s3:http://{MESH}.1:8333/backups", "notes@athens", "hellas.notes.notes"
+DATA = "/root/notes"
+RESTIC = f"AWS_ACCESS_KEY_ID={USER} AWS_SECRET_ACCESS_KEY={PASSWORD} restic --quiet"
+MODULE = """\
+module: notes
+requires:
+  data: {host: directory, owner: '999:999', mode: '0700'}
+  rows: {module: postgres-database}
+  more: {module: mariadb-database}
+containers:
+  notes:
+    image: IMAGE
+    entrypoint: [sh, /write]
+    stop: {within: 1s}
+    env: {PGHOST: '${rows:host}', PGPORT: '${rows:port}', PGUSER: '${rows:user}', PGDATABASE: notes_athens}
+    user: '999:999'
+    files:
+      /password: '${rows:password}'
+      /more: '${more:user} ${more:password}'
+      /write: |
+        export PGPASSWORD=$(cat /password)
+        (echo 'CREATE TABLE notes (name text);'; n=0
+        while n=$((n + 1)); do : > /data/note$n; echo "INSERT INTO notes VALUES ('note$n');"; sleep 0.2; done
+        ) | psql --quiet
+    mounts: {/data: data}
+    health: {command: [test, -e, /data/note1], within: 60s}
+"""
+MARIADB = """\
+#!/bin/sh
+set -- --no-defaults --datadir=/var/lib/mysql --socket=/tmp/socket
+mariadb-install-db "$@" --force --auth-root-authentication-method=normal --skip-test-db
+echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION" >/tmp/sql
+exec mariadbd "$@" --init-file=/tmp/sql --skip-name-resolve
+"""
+MEASURED_RUN = """\
+gitmesh backup run notes >&2 & while peak=$(grep -s VmHWM /proc/$!/status); do last=$peak; sleep 0.1; done
+wait $! && echo $last
+"""
+
+
+@pytest.fixture(scope="module")
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
+    require(WEED.exists(), "SeaweedFS is not installed")
+    mariadb = Image(
+        ("mariadb-server-core", "mariadb-client-core"),
+        ("/usr/bin/mariadb-dump", "/usr/bin/sed"),
+        {"start": MARIADB},
+        ("ENV PATH=/usr/sbin:/usr/bin", 'ENTRYPOINT ["/start"]'),
+    )
+    wanted = {"library/postgres:17.6": images()["library/postgres:17.6"], "library/mariadb:11.8.3": mariadb}
+    with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST_NODE: 13, "athens": 11}) as booted:
+        serve = seaweedfs_command(booted.folder / "s3", f"{MESH}.1", 8333)
+        booted.network.enclosure.start(*serve, log=booted.folder / "s3/log")
+        house = LabMesh(booted)
+        house.prepare()
+        house.sh(INIT + "gitmesh assign mariadb delphi; systemctl start gitmesh.timer", folder="~")
+        published = Registry(booted).publish_all(wanted)
+        for name, reference in published.items():
+            house.use_image(name, reference)
+        house.file("modules/notes").mkdir()
+        house.file("modules/notes/module.yaml").write_text(
+            MODULE.replace("IMAGE", published["library/postgres:17.6"])
+        )
+        house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
+        yield house
+
+
+def status(house: LabMesh) -> Any:
+    return json.loads(house.sh("gitmesh backup list --format json"))["sets"][APP]
+
+
+def state(house: LabMesh) -> str:
+    return house.lab["athens"].shell(
+        f"podman inspect -f '{{{{.State.Status}}}} {{{{.State.Pid}}}}' {CONTAINER}"
+    )
+
+
+def test_enable_backs_up_and_verifies_without_a_restart(house: LabMesh) -> None:
+    house.sh(f"gitmesh node add athens --address {MESH}.11 --on root@{MESH}.11")
+    house.sh(f"gitmesh assign notes athens --place data={DATA}")
+    house.deploy("Add notes")
+    house.until("everything runs", house.is_settled, within=900)
+    sql = "CREATE TABLE t AS SELECT 1 n; CREATE VIEW v AS SELECT * FROM t; CREATE PROCEDURE p() SELECT 1"
+    house.sh(f"podman exec hellas.mariadb.mariadb mariadb -uroot -S /tmp/socket notes_athens -e '{sql}'")
+    before = state(house)
+    house.sh(
+        f"gitmesh backup enable {URL} --storage-key <(echo {CREDENTIAL.text()}) --wait 0; gitmesh deploy"
+    )
+    print(house.sh(f"gitmesh backup enable {URL}"))
+    house.until("the point is verified", lambda: status(house)["verified"] or APP in house.causes())
+    assert status(house)["verified"] and not status(house)["read_only"], house.told()
+    assert state(house) == before
+
+
+def test_rows_match_files_when_read_with_plain_restic(house: LabMesh) -> None:
+    point = json.loads(house.sh("gitmesh backup run notes --format json 2>/dev/null"))["results"][0]["point"]
+    opened = (
+        f"export RESTIC_PASSWORD=$(gitmesh reveal {APP}.mesh-backup-1 --now)\n"
+        f"{RESTIC} --repo {URL}/notes_athens-1-$(printf %s $RESTIC_PASSWORD | sha256sum | cut -c-8)"
+    )
+    commands = (f"ls {point['files']}", f"dump {point['id']} /var/cache/gitmesh/scratch/rows.sql")
+    files, rows = (set(re.findall(r"note\d+", house.sh(f"{opened} {each}"))) for each in commands)
+    # The application writes each file before its row.
+    assert rows and rows <= files and len(files - rows) <= 2
+
+
+@pytest.mark.parametrize("signal", ["KILL", "STOP"])
+def test_the_application_resumes_if_the_backup_dies_or_hangs(house: LabMesh, signal: str) -> None:
+    before, paused = state(house), '[ -n "$(podman ps -qf status=paused)" ]'
+    script = (
+        f"gitmesh backup run notes >/dev/null 2>&1 & until {paused}; do kill -0 $! || exit; done\n"
+        f"kill -{signal} $!; while {paused}; do sleep 1; done; kill -CONT $!; ! wait $!"
+    )
+    house.lab["athens"].run("sh", "-c", script, within=300)
+    assert state(house) == before
+    house.sh("gitmesh backup run notes")
+    house.until("status is clean", lambda: APP not in house.causes())
+    assert "unhealthy" not in house.lab["athens"].shell("journalctl -t gitmesh -o cat")
+
+
+def test_memory_does_not_grow_with_the_data(house: LabMesh, record_property: Callable[..., None]) -> None:
+    athens, peaks = house.lab["athens"], []
+    plain = f"RESTIC_PASSWORD=plain {RESTIC} --repo {URL}/plain"
+    athens.shell(f"{plain} init")
+    pg_dump = f"podman exec {CONTAINER} sh -c 'PGPASSWORD=$(cat /password) pg_dump' > /root/plain.sql"
+    for megabytes in (20, int(os.environ.get("GITMESH_BACKUP_MB", "1000"))):
+        athens.shell(
+            f"head -c {megabytes}M /dev/urandom | split -b 200K -a 4 - {DATA}/{megabytes}-; sync -f {DATA}"
+        )
+        select = f"SELECT md5(n::text) FROM generate_series(1, {megabytes}000) n"
+        rows = f"SET ROLE notes_athens; CREATE TABLE t{megabytes} AS {select}"
+        house.sh(f"podman exec hellas.postgres.postgres psql notes_athens -c '{rows}'")
+        start = time.monotonic()
+        athens.run("sh", "-c", f"{pg_dump} && {plain} backup {DATA} /root/plain.sql", within=900)
+        middle = time.monotonic()
+        peaks.append(
+            int(re.findall(r"VmHWM: (\d+)", athens.run("sh", "-c", MEASURED_RUN, within=900).said)[0])
+        )
+        ours = time.monotonic() - middle
+        events = athens.shell(
+            "podman events --stream=false -f event=pause -f event=unpause --format {{.Time.UnixMilli}}"
+        )
+        paused, resumed = map(int, events.split()[-2:])
+        figures = {
+            "pause_s": (resumed - paused) / 1000,
+            "peak_kb": peaks[-1],
+            "backup_s": ours,
+            "ratio": ours / (middle - start),
+        }
+        record_property(f"{megabytes} MB", figures)
+        print(megabytes, "MB:", figures)
+    assert peaks[1] < peaks[0] * 1.1
