@@ -40,6 +40,7 @@ WRITING_METHODS = frozenset({"write_text", "write_bytes", "symlink_to", "hardlin
 MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.vault.generate": "makes the mesh's secrets (C1)",
     "gitmesh.vault.sops": "makes the key of each file and the nonce of each value",
+    "gitmesh.host.pull.transfer_worker": "the passwords of a temporary rsync daemon",
     "gitmesh.fsops": "the name of a staged file",
     "gitmesh.host.adapters.postgres_session": "the salt of a password's verifier",
     "gitmesh.host.adapters.rabbitmq": "the salt of a stored password",

@@ -50,6 +50,16 @@ def _now() -> int:
     return int(time.time())
 
 
+def work_on_transfer(root: Path, id_: str) -> None:
+    """Work on one of this node's data transfers until it has an outcome. Raises `CommandError`."""
+    from gitmesh.app.nodes.access import node_errors
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.pull.transfer_worker import run_worker
+
+    with node_errors("pull"):
+        run_worker(read_installation(root), id_)
+
+
 def pull_once(
     root: Path, retry: bool = False, take_over: Collection[str] = (), timed: bool = False
 ) -> PullResult:

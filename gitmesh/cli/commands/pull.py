@@ -12,7 +12,7 @@ import click
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint
+from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint, work_on_transfer
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import make_format_option
 from gitmesh.cli.output import journal
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 @click.command(epilog="Example: gitmesh pull --format json")
 @root_option
-@click.option("--retry", is_flag=True, help="Retry changes that failed and were rolled back or skipped.")
+@click.option("--retry", is_flag=True, help="Retry failed changes and aborted data transfers.")
 @click.option(
     "--take-over",
     "ending",
@@ -42,8 +42,11 @@ if TYPE_CHECKING:
     metavar="NAME",
     help="Stop this PostgreSQL module or assignment and upgrade its data to the new major version.",
 )
+@click.option("--transfer", hidden=True, help="Run the worker of this data transfer, as its service does.")
 @make_format_option(*FORMS)
-def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None, form: str) -> None:
+def pull(
+    root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None, transfer: str | None, form: str
+) -> None:
     """Fetch and apply this node's approved declaration.
 
     If the deployment fails verification, it is not applied, existing services keep running and the exit code
@@ -54,6 +57,9 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None,
     """
     from gitmesh.repo.git.transport import RepoError
 
+    if transfer is not None:
+        work_on_transfer(root, transfer)
+        return
     now = int(time.time())
     try:
         result = pull_once(root, retry, ending, timed=form == "journal")

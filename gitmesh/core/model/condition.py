@@ -55,6 +55,7 @@ class Reason(StrEnum):
     NAMES_UNRESOLVED = "names-unresolved"
     TUNNEL_SILENT = "tunnel-silent"
     ADDRESS_MISSING = "address-missing"
+    TRANSFER_FAILED = "transfer-failed"
     DATA_MISSING = "data-missing"
     IMAGE_UNAVAILABLE = "image-unavailable"
     PORT_TAKEN = "port-taken"
@@ -71,6 +72,7 @@ class Reason(StrEnum):
     BACKEND_DOWN = "backend-down"
     NODE_UNREACHABLE = "node-unreachable"
     PORT_UNREACHABLE = "port-unreachable"
+    TRANSFERRING = "transferring"
     AWAITS_TAKE_OVER = "awaits-take-over"
     AWAITS_IMAGE = "awaits-image"
     AWAITS_BACKUP = "awaits-backup"
@@ -105,6 +107,8 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.NAMES_UNRESOLVED: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.ADDRESS_MISSING: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.TUNNEL_SILENT: (180, Severity.FAILED),  # a new peer must pull and then connect
+    Reason.TRANSFER_FAILED: (90, Severity.FAILED),  # a new provider may need a pull or two
+    Reason.TRANSFERRING: (None, Severity.WAITING),  # the duration depends on the data
     Reason.AWAITS_JOB: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.NODE_UNREPORTED: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.START_FAILED: (_ONE_PULL_SECONDS, Severity.FAILED),

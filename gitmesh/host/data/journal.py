@@ -17,6 +17,8 @@ from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.home import HOME, DamagedStateError
 
 TRANSFERS = f"{HOME}/transfers"
+RECEIPTS = f"{HOME}/receipts"
+"""The journals of finished transfers, which a mesh restored from a backup may declare again."""
 VOLATILE = "run/gitmesh/transfers"
 """The in-memory counterpart of `TRANSFERS`, for passwords and messages between processes."""
 _RESERVE_BYTES = 1 << 15

@@ -90,13 +90,19 @@ class PeerReports(Struct, frozen=True):
         ref = f"refs/gitmesh/report/{node}"
         try:
             refs = fetch(self.cache, self.installed.mailbox, [ref], access=self.installed.access())
-            blob = (
-                read_file(self.cache, refs[ref], "report.json", MAX_MAILBOX_DOCUMENT) if ref in refs else None
-            )
-            signer = raw_signing_key(former.sign or "")
-            report, _ = read_signed(
-                Report, blob or b"", self.verified.mesh, keys=[signer], limit=MAX_MAILBOX_DOCUMENT
-            )
-        except (RepoError, MalformedCommitError, VerificationError):
+        except RepoError:
             return None
-        return report if (report.node, report.epoch) == (node, former.epoch) else None
+        return read_report(self.cache, refs.get(ref), self.verified.mesh, node, former)
+
+
+def read_report(
+    cache: Path, commit: str | None, mesh: str, node: str, signer: FormerConsumer
+) -> Report | None:
+    """Return the report of `node` in a fetched commit, or None if it is missing or fails verification."""
+    try:
+        blob = read_file(cache, commit, "report.json", MAX_MAILBOX_DOCUMENT) if commit else None
+        key = raw_signing_key(signer.sign or "")
+        report, _ = read_signed(Report, blob or b"", mesh, keys=[key], limit=MAX_MAILBOX_DOCUMENT)
+    except (RepoError, MalformedCommitError, VerificationError):
+        return None
+    return report if (report.node, report.epoch) == (node, signer.epoch) else None

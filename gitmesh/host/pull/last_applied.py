@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from gitmesh.core.model.ids import node_of
+from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.accepted_answers import hold_changed_answers
 from gitmesh.host.node.home import DamagedStateError
@@ -25,10 +26,11 @@ def last_applied(node: LocalNode, secrets_of: str = "") -> dict[str, FilledAssig
     Secrets are the newest, or those of the bundle `secrets_of` if it still verifies.
     """
     found = _fill_applied(node, node.state.accepted_name(), last_accepted(node).accepted, secrets_of)
+    held = {id_ for each in load_journals(node.root).values() if not each.is_finished for id_ in each.held}
     for id_, each in node.state.applied().assignments.items():
         name = node_of(id_)
-        if name != node.name:
-            # The assignment still runs under the node's old name, and later bundles lack its secret ids.
+        if name != node.name or id_ in held:
+            # After a node rename or during a transfer, later bundles lack the assignment's secrets.
             previous = replace(node, installed=replace(node.installed, node=name))
             with suppress(DamagedStateError, KeyError):
                 found[id_] = _fill_applied(

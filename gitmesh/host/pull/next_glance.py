@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from gitmesh import __version__
 from gitmesh.core.model import codec
+from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.fingerprints import WatchedFiles
@@ -47,6 +48,7 @@ def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: W
         or newest.verified.deploy.rollout is not None
         # Providers must always check, because a server may be rebuilt or an accounts file edited.
         or bool(served.consumers or served.purged)
+        or not all(each.is_finished for each in load_journals(node.root).values())
         or grants_accounts(newest.declaration)
         or is_vault(newest.verified.trusted.root, node.name)
         or any(each.worked != bundle for each in node.state.run_histories().values())

@@ -13,6 +13,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Phase
+from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
 from gitmesh.host.node.state import APPLIED, FAILED
@@ -153,6 +154,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
         "keys": result.keys,
+        **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
     }
@@ -197,6 +199,7 @@ def sign_outgoing(
     if ref == mailbox_ref("report", node):
         applied = None if content["applied"] is None else decode(ApplyReport, content["applied"])
         runs = None if content.get("runs") is None else tuple(content["runs"])
+        transfers = content.get("transfers", {})
         report = Report(
             mesh=mesh,
             issued=sent.when,
@@ -221,6 +224,7 @@ def sign_outgoing(
             conditions=_conditions_if_supported(content),
             backups=decode(BackupReport, content["backups"]) if "backups" in content else None,
             keys=content.get("keys") or None,
+            transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
         )
         return {"report.json": sign_document(report, [sign])}

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from functools import partial
 
 from gitmesh import fsops
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.rollback import forget_failures
+from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.home import HOME, apply_lock
 from gitmesh.host.node.installation import Installation
@@ -27,6 +29,7 @@ from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
 from gitmesh.host.pull.steps.fetch import fetch
 from gitmesh.host.pull.steps.fill import fill
+from gitmesh.host.pull.steps.hold import hold
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
 from gitmesh.host.pull.steps.verify import verify
@@ -53,6 +56,26 @@ def pull(
     Raises `InvalidKeyError`, `DamagedStateError`, `BusyError` and `UnknownContainerError`, and
     `VerificationError` or `RepoError` if there is no accepted deploy to fall back to.
     """
+    once = partial(_pull_locked, installed, now, clock=clock, timed=timed)
+    result = once(retry=retry, take_over=take_over)
+    if any((installed.root / TRANSFERS).glob("*")):
+        from gitmesh.host.pull.transfer_worker import start_workers  # lazy: rarely needed
+
+        if start_workers(installed, now, retry=retry):
+            changes, result = result.new, once(retry=False, take_over=())
+            result.new[:0] = (*changes, "continued a data transfer")
+    return result
+
+
+def _pull_locked(
+    installed: Installation,
+    now: int,
+    *,
+    retry: bool,
+    take_over: Collection[str],
+    clock: Callable[[], int] | None,
+    timed: bool,
+) -> PullResult:
     home = installed.root / HOME
     fsops.make_directory(home, 0o755)
     with apply_lock(home), confine_network(installed.root), RootDir(installed.root) as root:
@@ -79,7 +102,7 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
     work = None
     if verified.current is not None:
         filled = fill(node, verified.current)
-        admitted = admit(node, filled)
+        admitted = hold(node, admit(node, filled))
         applied = apply(node, admitted, clock)
         provided = provide(node, admitted.bundle, applied)
         work = StepResults(filled, admitted, applied, provided)

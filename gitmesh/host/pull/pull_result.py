@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from gitmesh.core.model.backup import BackupReport
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.dependencies import Dependency
+    from gitmesh.core.model.transfer import TransferProgress
     from gitmesh.host.apply.phases import ApplyResult
     from gitmesh.trust.documents import (
         ApplyFailure,
@@ -62,6 +63,7 @@ class PullResult(Struct):
     """Every current wait and failure, with its reason and start time."""
     keys: dict[str, int] = field(default_factory=dict)
     """The generation time of each key that a service last used on this node, by identity."""
+    transfers: dict[str, TransferProgress] = field(default_factory=dict)
     new: list[str] = field(default_factory=list)
     """A message for each change that this pull made."""
     remotes: ReportedRemotes | None = None

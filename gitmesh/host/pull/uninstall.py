@@ -160,7 +160,16 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Calla
         if live:
             progress("stopping the services")
             # Stop the pull too: one that awaits or has just released the lock would recreate its files.
-            run("systemctl", "stop", SERVICE, *started, BOOT_SERVICE, "gitmesh-image-*", "gitmesh-git-*")
+            run(
+                "systemctl",
+                "stop",
+                SERVICE,
+                *started,
+                BOOT_SERVICE,
+                "gitmesh-image-*",
+                "gitmesh-git-*",
+                "gitmesh-transfer-*",
+            )
             run(
                 "systemd-cat",
                 f"--identifier={LEAVE_JOURNAL_TAG}",

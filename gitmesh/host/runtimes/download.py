@@ -21,7 +21,7 @@ _FOLDER = "run/gitmesh/downloads"
 """The in-memory directory for podman's auth file, its output and the last failure."""
 _DOWNLOAD_TIMEOUT = "12h"
 """The limit that keeps a hung connection from blocking an image forever."""
-_INHERITED_ENV_SUFFIXES = ("_proxy", "_PROXY", "SSL_CERT_DIR", "SSL_CERT_FILE", "CONTAINERS_CONF", "TMPDIR")
+INHERITED_ENV_SUFFIXES = ("_proxy", "_PROXY", "SSL_CERT_DIR", "SSL_CERT_FILE", "CONTAINERS_CONF", "TMPDIR")
 """Environment variables that an operator may have set on the pull's service for podman."""
 
 
@@ -77,7 +77,7 @@ def _start_download(root: RootDir, unit: str, file_prefix: str, image: str, logi
 
 def inherited_environment() -> list[str]:
     """Return the systemd-run options that pass on the pull's proxy and certificate settings."""
-    return [f"--setenv={name}" for name in os.environ if name.endswith(_INHERITED_ENV_SUFFIXES)]
+    return [f"--setenv={name}" for name in os.environ if name.endswith(INHERITED_ENV_SUFFIXES)]
 
 
 def _record_failure(root: RootDir, unit: str, file_prefix: str) -> None:

@@ -15,17 +15,16 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.data.marker import AwaitedContent, FreshStart, Marker, OnMount, marker_of
+from gitmesh.core.data.marker import AwaitedContent, Marker, OnMount, marker_of
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.transfer import replaced_paths
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.drivers.base import PartContext, TransferError
 from gitmesh.host.data.drivers.rsync import NOT_DATA, run_to_end
-from gitmesh.host.data.store import expect, expected_in
+from gitmesh.host.data.store import expected_in, record_delivery
 from gitmesh.host.node.disks import mount_of, rename_range
 from gitmesh.host.node.markers import (
     MARKER,
-    clear_wait,
     expectations,
     folder_of,
     holds_anything,
@@ -149,11 +148,7 @@ class DirectoryTarget(Struct, frozen=True):
             root.rename(staging, location)
         if not staged.is_unused and root.read_if_there(f"{location}/{MARKER}") != marker_blob(staged.marker):
             raise TransferError(f"the copy in {root.shown(staging)} is missing; mount its disk")
-        folder = folder_of(staged.marker.as_, staged.marker.directory)
-        for sub in staged.subs:
-            root.remove_tree(folder_of(staged.marker.as_, f"{staged.marker.directory}/{sub}"))
-        expect(root, folder, FreshStart() if staged.is_unused else staged.marker)
-        clear_wait(root, folder)
+        record_delivery(root, staged.marker, staged.subs, is_unused=staged.is_unused)
         return kept if root.exists(kept) else None
 
     def discard(self) -> None:

@@ -33,6 +33,7 @@ from gitmesh.host.pull.steps.fill import FillResult
 from gitmesh.host.pull.steps.provide import ProvideResult
 from gitmesh.host.pull.steps.verify import VerifyResult, reopen
 from gitmesh.host.pull.surroundings import Surroundings, check_surroundings, disk_full
+from gitmesh.host.pull.transfer_reports import reported_progress, transfer_findings
 from gitmesh.repo.git.transport import DiskFullError, RepoError
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedRemotes, ReportedWait
 from gitmesh.trust.errors import VerificationError, VerificationReason
@@ -181,7 +182,8 @@ def _add_findings(
     """
     if is_disk_full and not any(each.condition.reason is Reason.DISK_FULL for each in found):
         found = [*found, PullFinding(disk_full(node.name))]
-    found = [_redact_finding(node, each, bundle) for each in found]
+    result.transfers = reported_progress(node, is_paused=result.paused is not None)
+    found = [_redact_finding(node, each, bundle) for each in (*found, *transfer_findings(node))]
     outbox, declaration = load_outbox(node.root), None if bundle is None else bundle.declaration
     before = last_reported(outbox, node.name, "conditions", Condition)
     result.conditions = list(with_start_times((each.condition for each in found), before, node.now))

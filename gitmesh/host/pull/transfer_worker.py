@@ -1,0 +1,336 @@
+"""Advance a transfer outside the pull: read the peers' reports, run the next step and report it.
+
+With systemd, each transfer has a service that polls git until the outcome. Otherwise, each pull is followed
+by the steps that are possible without waiting.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.core.data import handover
+from gitmesh.core.data.handover import FINAL, OUTCOMES, AwaitPeers, Enter, has_reached
+from gitmesh.core.model.codec import encode
+from gitmesh.core.model.condition import Condition, with_start_times
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.transfer import Offer, TransferProgress
+from gitmesh.core.model.transfer import TransferPhase as Phase
+from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.host.data.drivers import rsync
+from gitmesh.host.data.drivers.base import NotYetError, TransferError
+from gitmesh.host.data.executor import Executor, RemoteExports
+from gitmesh.host.data.journal import TRANSFERS, VOLATILE, load_journals, load_state
+from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.fill.redact import without_secrets
+from gitmesh.host.node.data_lock import data_lock, is_fenced
+from gitmesh.host.node.disks import full_disks
+from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.home import HOME, BusyError, apply_lock
+from gitmesh.host.node.installation import Installation
+from gitmesh.host.node.outbox import load_outbox, mailbox_ref
+from gitmesh.host.node.packages import install_package
+from gitmesh.host.node.programs import has_systemd, run
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.node_documents import last_reported
+from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.send import Sender
+from gitmesh.host.pull.steps.fetch import last_accepted
+from gitmesh.host.pull.steps.verify import reopen
+from gitmesh.host.pull.transfer_drivers import source_driver, target_driver
+from gitmesh.host.pull.transfer_reports import (
+    TRANSFER_REASONS,
+    Obstacle,
+    fetch_progress,
+    reported_progress,
+    transfer_findings,
+)
+from gitmesh.host.runtimes.download import INHERITED_ENV_SUFFIXES
+from gitmesh.host.runtimes.units import description_lines
+from gitmesh.repo.git.transport import RepoError
+from gitmesh.trust.keys import raw_sealing_key
+from gitmesh.trust.seal import open_issued, seal_issued
+from gitmesh.trust.secret import Secret
+
+_CUT_OVER_POLL_SECONDS, _POLL_SECONDS, _STUCK_POLL_SECONDS = 0.5, 2, 20
+_PROGRESS_SECONDS = 15
+_FOLLOW_UP_PULLS = 10
+"""The pulls after a provider has moved, in which the vault and the nodes exchange new logins."""
+
+
+def start_workers(installed: Installation, now: int, *, retry: bool) -> bool:
+    """Start or run the workers of unfinished transfers. Return whether any has already made progress."""
+    with RootDir(installed.root) as root:
+        before = load_journals(root)
+        for id_, journal in before.items():
+            if retry and journal.progress.phase is Phase.ABORTED:
+                root.write(f"{VOLATILE}/{id_}/retry-{journal.progress.attempt}", b"")
+            if journal.is_finished:
+                continue
+            if has_systemd(installed.root):
+                properties = (*description_lines(f"transfers the data of {journal.transfer.assignment}"),
+                              ("SyslogIdentifier", "gitmesh"), ("UMask", "0077"), ("LimitCORE", "0"),
+                              ("Restart", "on-failure"), ("RestartSec", "5"))  # fmt: skip
+                run(  # this fails harmlessly if the service is running
+                    *("systemd-run", "--quiet", "--collect", f"--unit=gitmesh-transfer-{id_}"),
+                    *(f"--property={key}={value}" for key, value in properties),
+                    *(f"--setenv={name}" for name in os.environ if name.endswith(INHERITED_ENV_SUFFIXES)),
+                    *(sys.executable, "-P", "-m", "gitmesh", "pull", f"--transfer={id_}"),
+                )
+            else:
+                _TransferWorker(installed, root, id_, lambda: now).advance()
+        return not has_systemd(installed.root) and load_journals(root) != before
+
+
+def run_worker(installed: Installation, id_: str) -> None:
+    """Work on a transfer until it has an outcome, then have the node apply that outcome."""
+    with RootDir(installed.root) as root:
+        worker = _TransferWorker(installed, root, id_, lambda: int(time.time()))
+        while (delay := worker.advance()) is not None:
+            time.sleep(delay)
+        journal = load_journals(root).get(id_)
+    if journal and journal.is_finished:
+        for _ in range(_FOLLOW_UP_PULLS if journal.transfer.holds else 2):
+            run("systemctl", "start", SERVICE)
+            time.sleep(2)  # systemd refuses a sixth start within ten seconds
+
+
+class _TransferWorker:
+    """One transfer's connection to the other participants."""
+
+    _node: LocalNode
+    _bundle: OpenedBundle
+    _executor: Executor
+
+    def __init__(self, installed: Installation, root: RootDir, id_: str, clock: Callable[[], int]) -> None:
+        self._installed, self._root, self._id, self._clock = installed, root, id_, clock
+        self._peers: dict[str, TransferProgress] = {}
+        self._bundle_name = ""
+        self._published: object = None
+        self._shown_at = time.monotonic()
+
+    @property
+    def _own(self) -> TransferProgress:
+        return self._executor.journal.progress
+
+    def advance(self) -> float | None:
+        """Run all possible steps. Return the seconds until the next try, or None if nothing is left."""
+        with suppress(BusyError, FileNotFoundError), apply_lock(self._root.path / TRANSFERS / self._id):
+            if not self._load():
+                return None
+            try:
+                self._read_peers()
+                with data_lock(self._root.path, self._executor.transfer.as_):
+                    delay = self._run_steps()
+            except (BusyError, NotYetError) as why:
+                self._note(str(why))
+                delay = _POLL_SECONDS
+            except Exception as error:  # whatever went wrong, the application must not stay stopped
+                delay = self._fail(error)
+            self._publish()
+            return delay
+        return None
+
+    def _load(self) -> bool:
+        """Read the journal and the newest accepted declaration. Return False if either is missing."""
+        node = self._node = LocalNode.read(self._installed, self._root, self._clock())
+        journal, name = load_journals(self._root).get(self._id), node.state.accepted_name()
+        if name != self._bundle_name and (bundle := reopen(node, last_accepted(node).accepted, Notes())):
+            self._bundle, self._bundle_name = bundle, name
+        if journal is None or not self._bundle_name:
+            return False
+        self._executor = Executor(
+            root=self._root,
+            node=node.name,
+            journal=replace(
+                journal, transfer=self._bundle.declaration.transfers.get(self._id, journal.transfer)
+            ),
+            source=partial(source_driver, node, self._bundle),
+            target=partial(target_driver, node, self._bundle),
+            doing=self._show_progress,
+        )
+        return True
+
+    def _run_steps(self) -> float | None:
+        while self._load():  # a revert may arrive during a long step
+            executor = self._executor
+            executor.settle()
+            step = self._next_step()
+            if isinstance(step, AwaitPeers):
+                self._serve()
+                return self._await(step)
+            self._check_obstacle(step.phase)
+            copies = step.phase in (Phase.READY, Phase.STAGED) and executor.incoming
+            has_data = executor.incoming or executor.outgoing
+            if step.phase is Phase.OFFERED and has_data and has_systemd(self._root.path):
+                install_package("rsync")
+            elif copies and executor.outgoing:
+                self._serve()  # let the peers copy at the same time
+                self._publish()
+            executor.enter(step, self._remote_exports() if copies else {}, self._clock())
+            if copies and step.phase is Phase.READY:
+                self._read_peers()
+        return None
+
+    def _read_peers(self) -> None:
+        transfer = self._executor.transfer
+        # This cache is in memory, so that a node with a full disk still learns the outcome.
+        cache, names = (
+            self._root.path / VOLATILE / self._id / "git",
+            transfer.nodes.keys() - {self._node.name},
+        )
+        self._peers |= fetch_progress(self._node, cache, self._bundle.declaration.mesh, transfer, names)
+
+    def _next_step(self) -> Enter | AwaitPeers:
+        transfer, name, own = self._executor.transfer, self._node.name, self._own
+        if self._id not in self._bundle.declaration.transfers:
+            return handover.step_when_withdrawn(transfer, name, own)
+        for id_, earlier in load_journals(self._root).items() if own.phase is Phase.PREPARING else ():
+            if id_ == self._id:
+                break
+            if id_ == transfer.undoes and earlier.progress.phase is Phase.CANCELLED:
+                return Enter(Phase.CANCELLED)
+            is_open = not earlier.is_finished or is_fenced(self._root.path, transfer.as_)
+            if earlier.transfer.as_ == transfer.as_ and is_open:
+                raise NotYetError("waiting for the previous transfer to end")
+        if own.phase is Phase.READY and is_fenced(self._root.path, transfer.as_):
+            return Enter(Phase.STOPPED)  # finish an interrupted stop
+        is_retried = self._root.exists(f"{VOLATILE}/{self._id}/retry-{own.attempt}")
+        if is_retried and own.phase is Phase.ABORTED and name == transfer.leader:
+            return Enter(Phase.PREPARING)
+        return handover.next_step(transfer, name, own, self._peers, self._clock())
+
+    def _check_obstacle(self, phase: Phase) -> None:
+        """Raise an error if `phase` leads to the cut-over, but the application could not start afterwards."""
+        stops = phase is Phase.STOPPED and self._node.name == handover.stopping_node(self._executor.transfer)
+        if phase is Phase.READY or (stops and not is_fenced(self._root.path, self._executor.transfer.as_)):
+            obstacle = load_state(self._root, f"{VOLATILE}/{self._id}/obstacle", Obstacle)
+            if obstacle is None or self._last_report().get("paused"):
+                raise NotYetError(f"waiting for {self._node.name} to pull")
+            if obstacle.why:
+                raise (TransferError if obstacle.is_error else NotYetError)(obstacle.why)
+
+    def _await(self, step: AwaitPeers) -> float | None:
+        """Record what the node is waiting for, and return the polling interval."""
+        if not step.nodes:
+            return None
+        self._note(f"waiting for {', '.join(step.nodes)}")
+        is_late = self._clock() - self._executor.journal.started > handover.SILENT_SECONDS
+        absent = [each for each in step.nodes if each in step.silent or (is_late and each not in self._peers)]
+        self._executor.record(error=f"{', '.join(absent)} is paused or not reporting" * bool(absent))
+        everyone = (self._own, *(self._peers.get(each) for each in step.nodes), *self._peers.values())
+        if not absent and all(has_reached(each, Phase.READY) for each in everyone):
+            return _CUT_OVER_POLL_SECONDS
+        return _STUCK_POLL_SECONDS if any(each and each.error for each in everyone) else _POLL_SECONDS
+
+    def _fail(self, error: Exception) -> float:
+        """Abort a cut-over that can still be aborted. Any other step is retried, after the returned delay."""
+        executor, fix = self._executor, isinstance(error, TransferError) and error.command
+        lines = (*(str(error) or repr(error)).splitlines(), *([f"try: {fix}"] if fix else ()))
+        why = without_secrets(f"on {executor.node}, {'; '.join(map(str.strip, lines))}", self._bundle)[:1000]
+        is_down = has_reached(self._own, Phase.STOPPED) or (
+            self._own.phase is Phase.READY and is_fenced(self._root.path, executor.transfer.as_)
+        )
+        if is_down and handover.may_give_up(executor.transfer, executor.node, self._own):
+            executor.enter(Enter(Phase.ABORTED, why), {}, self._clock())
+            with suppress(Exception):  # the next try reports this
+                executor.settle()
+            return 0
+        places = (HOME, *(each.target.location for each in executor.incoming))
+        if self._own.phase is Phase.OFFERED and any(full_disks(self._root.path, places)):
+            executor.discard()  # other services need the space
+        executor.record(error=self._own.error or why if self._own.phase is Phase.ABORTED else why)
+        return _STUCK_POLL_SECONDS
+
+    # --- rsync between nodes ---
+
+    def _address(self, name: str) -> str:
+        """Return a participant's address. Nodes in folders (`--root`) all use this machine."""
+        is_real = self._root.path.resolve() == Path("/")
+        return self._executor.transfer.nodes[name].address if is_real else "127.0.0.1"
+
+    def _serve(self) -> None:
+        """Keep the rsync daemon running while this node has exports. Each start has new passwords."""
+        executor, name, nodes = self._executor, self._node.name, self._executor.transfer.nodes
+        if not executor.outgoing or self._own.phase in (Phase.PREPARING, *OUTCOMES):
+            return
+        if self._own.offer and rsync.daemon_pid(executor.daemon_home):
+            return
+        executor.record(offer=None)
+        shares, passwords, exports = {}, {}, executor.journal.exports
+        for part in executor.outgoing:
+            reader = part.target.node
+            passwords[reader] = Secret(secrets.token_hex(32).encode())
+            for kind, folder in (
+                ("data", Path(exports[part.name][0])),
+                ("changes", executor.changes_folder(part)),
+            ):
+                shares[f"{kind}.{part.name}"] = rsync.Share(folder, reader, self._address(reader))
+        ports = rsync.PORTS if has_systemd(self._root.path) else (0,)
+        port = rsync.start_daemon(executor.daemon_home, self._address(name), ports, shares, passwords)
+        seal = partial(seal_issued, mesh=self._bundle.declaration.mesh, node=name, epoch=0, secret=self._id)
+        sealed = {to: seal(each, vault=raw_sealing_key(nodes[to].seal)) for to, each in passwords.items()}
+        executor.record(offer=Offer(port, sealed, {part: size for part, (_, size) in exports.items()}))
+
+    def _remote_exports(self) -> RemoteExports:
+        found, name, mesh = {}, self._node.name, self._bundle.declaration.mesh
+        key = self._node.keys.for_slice(self._bundle.files["slice.json"]).seal
+        for part in (each for each in self._executor.incoming if each.source.node != name):
+            peer = part.source.node
+            if (offer := self._peers[peer].offer) is None:
+                if self._peers[peer].error:
+                    raise TransferError(f"{peer} is not serving its data")
+                raise NotYetError(f"waiting for {peer}")
+            password = open_issued(offer.passwords[name], mesh, peer, epoch=0, secret=self._id, key=key)
+            url = f"rsync://{name}@[{self._address(peer)}]:{offer.port}"
+            origin = rsync.RsyncOrigin(
+                f"{url}/data.{part.name}", f"{url}/changes.{part.name}/files", password
+            )
+            found[part.name] = (origin, offer.sizes[part.name])
+        return found
+
+    # --- reporting ---
+
+    def _note(self, activity: str) -> None:
+        self._root.update(f"{VOLATILE}/{self._id}/activity", without_secrets(activity, self._bundle).encode())
+
+    def _show_progress(self, activity: str) -> None:
+        if time.monotonic() > self._shown_at + _PROGRESS_SECONDS:
+            self._shown_at = time.monotonic()
+            self._note(activity)
+            with suppress(BusyError), apply_lock(self._root.path / HOME):  # a driver may hold this lock
+                self._push_report()
+
+    def _last_report(self) -> dict[str, Json]:
+        return dict(load_outbox(self._root).last_sent(mailbox_ref("report", self._node.name)).said or {})
+
+    def _publish(self) -> None:
+        if self._published != self._own and self._executor.transfer.nodes:
+            with exclusive_lock(self._root.path / HOME):
+                self._push_report()
+
+    def _push_report(self) -> None:
+        """Push the last pull's report with the current progress, which is much faster than another pull."""
+        node, content = replace(self._node, now=self._clock()), self._last_report()
+        if "transfers" not in content:
+            return
+        before = last_reported(load_outbox(self._root), node.name, "conditions", Condition)
+        found = with_start_times((each.condition for each in transfer_findings(node)), before, node.now)
+        others = (each for each in before if each.reason not in TRANSFER_REASONS)
+        if self._own.phase not in FINAL:  # otherwise the pull that starts the application replaces them
+            content["conditions"] = encode(tuple(dict.fromkeys((*others, *found))))
+        content["transfers"] = encode(reported_progress(node, is_paused=bool(content.get("paused"))))
+        sender, contents = Sender(node, self._bundle), {mailbox_ref("report", node.name): content}
+        try:
+            sender.push(contents)
+            self._published = self._own
+        except (RepoError, OSError):
+            sender.report_from_memory(contents)
