@@ -25,3 +25,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is not accepting deploys; run gitmesh doctor on that node'
+      - alert: GitmeshBackupLate
+        expr: (time() - gitmesh_backup_last_timestamp_seconds) and (time() - gitmesh_backup_due_timestamp_seconds > 43200)
+        labels: {severity: critical}
+        annotations:
+          summary: 'The last backup of {{ $labels.name }} is {{ $value | humanizeDuration }} old'
+      # The delay gives a new application time for its first backup and verification.
+      - alert: GitmeshBackupUnverified
+        expr: time() - gitmesh_backup_verified_timestamp_seconds > 8 * 86400
+        for: 12h
+        labels: {severity: warning}
+        annotations:
+          summary: 'No backup of {{ $labels.name }} has been verified for eight days'
+      - alert: GitmeshDataNotBackedUp
+        expr: gitmesh_backup_uncovered
+        labels: {severity: info}
+        annotations:
+          summary: 'No backup covers {{ $labels.name }}; see gitmesh backup list'

@@ -9,16 +9,28 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.host.pull.metrics import write_metrics
-from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.trust.documents import ReportedPause
 from tests.real import PROJECT, require
 
 DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "is down", Severity.FAILED, 60)
 WAITS = Condition("gitea@sparta", Reason.AWAITS_VAULT, "waits", since=60)
 PAUSED = PullResult("sparta", paused=ReportedPause("repair", 9999))
-ALERTS = ("GitmeshNodeSilent", "GitmeshFailed", "GitmeshTakesNoDeploys")
+ALERTS = (
+    "GitmeshNodeSilent",
+    "GitmeshFailed",
+    "GitmeshTakesNoDeploys",
+    "GitmeshBackupLate",
+    "GitmeshDataNotBackedUp",
+)
+
+
+def with_backup(due: int, *uncovered: str) -> PullResult:
+    report = BackupReport({"gitea@sparta": BackupStatus(due=due)}, dict.fromkeys(uncovered, ""))
+    return PullResult("sparta", backups=BackupFindings(report))
 
 
 @pytest.mark.real
@@ -28,6 +40,8 @@ ALERTS = ("GitmeshNodeSilent", "GitmeshFailed", "GitmeshTakesNoDeploys")
     [
         (PullResult("sparta", conditions=[WAITS]), 0, 60, None),
         (PullResult("sparta"), 0, 5, "GitmeshNodeSilent"),
+        (with_backup(-43200), 0, 60, "GitmeshBackupLate"),
+        (with_backup(60, 'postgres@sparta.a"b'), 0, 60, "GitmeshDataNotBackedUp"),
         (PAUSED, 0, 5, None),
         (PullResult("sparta", conditions=[DOWN, DOWN]), 1, 60, "GitmeshFailed"),
         (PullResult("sparta", stale="git is gone"), 75, 60, "GitmeshTakesNoDeploys"),

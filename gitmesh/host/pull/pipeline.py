@@ -14,7 +14,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.rollback import forget_failures
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
-from gitmesh.host.node.home import HOME, apply_lock
+from gitmesh.host.node.home import BACKUPS, HOME, apply_lock
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
@@ -24,7 +24,7 @@ from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import save_glance
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.next_glance import is_idle, next_glance, watched_files
-from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
 from gitmesh.host.pull.steps.fetch import fetch
@@ -32,7 +32,7 @@ from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.hold import hold
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
-from gitmesh.host.pull.steps.verify import verify
+from gitmesh.host.pull.steps.verify import VerifyResult, verify
 from gitmesh.host.pull.upgrade import clean_up_upgrade
 from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.takeover import allow_takeover
@@ -107,7 +107,7 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
         provided = provide(node, admitted.bundle, applied)
         work = StepResults(filled, admitted, applied, provided)
     node, switch = follow_remotes(node, verified)
-    result, surroundings = report(node, verified, work, switch)
+    result, surroundings = report(node, verified, work, _check_backups(node, verified, work), switch)
 
     # The rest makes the next pull cheap.
     newest = verified.newest
@@ -122,3 +122,12 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
             )
             save_glance(node.root, glance)
     return result
+
+
+def _check_backups(node: LocalNode, verified: VerifyResult, work: StepResults | None) -> BackupFindings:
+    bundle = verified.current or verified.newest
+    if bundle is None or (bundle.declaration.backup is None and not node.root.exists(BACKUPS)):
+        return BackupFindings()
+    from gitmesh.host.pull.backup_status import check_backups  # lazy: it loads the database drivers
+
+    return check_backups(node, bundle, None if work is None else work.applied.summary.works)

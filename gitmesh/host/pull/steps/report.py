@@ -15,7 +15,6 @@ from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import redact_condition, without_secrets
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
-from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull import conditions, to_format1
@@ -49,7 +48,11 @@ class StepResults(Struct, frozen=True):
 
 
 def report(
-    node: LocalNode, verified: VerifyResult, work: StepResults | None, remotes: ReportedRemotes | None
+    node: LocalNode,
+    verified: VerifyResult,
+    work: StepResults | None,
+    backups: BackupFindings,
+    remotes: ReportedRemotes | None,
 ) -> tuple[PullResult, Surroundings]:
     """Publish the node's documents, and return the pull's result and its network and disk checks."""
     result = PullResult(
@@ -65,9 +68,8 @@ def report(
     elif verified.paused is not None:
         result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
-    if known := current or verified.newest:
-        result.backups = _check_backups(node, known, work)
-        found += map(PullFinding, result.backups.conditions)
+    result.backups = backups
+    found += map(PullFinding, backups.conditions)
     is_disk_full = isinstance(error, DiskFullError)
     _add_findings(node, result, found, current, is_disk_full=is_disk_full)
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
@@ -91,14 +93,6 @@ def report_full_disk(node: LocalNode) -> None:
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
         )
         Sender(node, bundle).report_from_memory(contents)
-
-
-def _check_backups(node: LocalNode, bundle: OpenedBundle, work: StepResults | None) -> BackupFindings:
-    if bundle.declaration.backup is None and not node.root.exists(BACKUPS):
-        return BackupFindings()
-    from gitmesh.host.pull.steps.back_up import back_up  # lazy: it loads the database drivers
-
-    return back_up(node, bundle, None if work is None else work.applied.summary.works)
 
 
 def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings:

@@ -1,4 +1,4 @@
-"""The backup step: maintain dump logins, start the tasks that are due, and describe their state."""
+"""The pull's part in backups: maintain dump logins, start due tasks, and describe their state."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ _FAILURES = {
 }
 
 
-def back_up(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str] | None) -> BackupFindings:
-    """Run the step. `healthy` lists the working assignments, or is None if the node may change nothing."""
+def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str] | None) -> BackupFindings:
+    """Start due tasks and return the state. `healthy` lists working assignments; None on a paused node."""
     spec, found = bundle.declaration.backup, BackupFindings()
     unmanaged = dict(_maintain_logins(node, bundle, healthy or (), found))
     if spec is None:
