@@ -177,6 +177,21 @@ def test_older_formats_are_refused_with_the_fix(operator: Operator) -> None:
 
 
 @pytest.mark.system
+def test_rerun_corrects_drift_and_proposes_an_upgrade(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    operator.setup(0)
+    operator.forge.call("DELETE", "/branch_protections/deploy")
+    for options in (["--dry-run"], []):
+        assert [each["setting"] for each in operator.setup(0, *options)["changes"]] == ["protection"]
+    monkeypatch.setattr(ci_files, "build_wheel", lambda: b"a newer gitmesh")
+    for _ in range(2):
+        assert operator.setup(75)["waiting"].keys() == {"main"}
+    operator.merge()
+    assert operator.setup(0)["changes"] == []
+
+
+@pytest.mark.system
 def test_setup_resumes_after_every_step(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     world, apply, interrupted = operator.world, run._Setup._apply, []
     operator.start("delphi")

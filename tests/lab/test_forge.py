@@ -94,13 +94,13 @@ def test_one_command_migrates_without_a_restart(scene: Scene, record_property: R
 
 
 def test_bad_pull_request_cannot_merge(scene: Scene) -> None:
-    number = scene.propose(f"gitmesh assign gitea {SERVER} --pr", passes=False)  # it has no public name
+    number = scene.propose(f"gitmesh unassign gitmesh-vault {SERVER} --pr", passes=False)
     with pytest.raises(ForgeError):
         scene.gitea.merge(REPOSITORY, number, force=True)
 
 
 def test_old_git_host_is_retired_and_a_node_joins(scene: Scene) -> None:
-    scene.merge(scene.propose(f"gitmesh unassign gitmesh-git@{SERVER} --pr"))
+    scene.merge(scene.propose(f"gitmesh unassign gitmesh-git {SERVER} --pr"))
     scene.merge(scene.propose("gitmesh forge token --pr < ~/status-token"))
     join = f"gitmesh node add {SECOND} --on root@{scene.lab.addresses[SECOND]} --pr"
     scene.await_success(scene.merge(scene.propose(join)))

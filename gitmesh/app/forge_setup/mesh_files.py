@@ -14,7 +14,7 @@ from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.forge.base import Forge
 from gitmesh.fsops import RootDir
 from gitmesh.repo.git.run import query_git
-from gitmesh.repo.yaml.edit import put
+from gitmesh.repo.yaml.edit import put, put_in_block
 
 COMMIT_TITLE = "Set up the forge"
 _CONTROLLER = "modules/gitmesh-controller/module.yaml"
@@ -34,7 +34,7 @@ def setup_changes(
             # A dry run cannot know the SSH host of a missing repository.
             host_keys = [] if forge.awaits_creation else find_host_keys(origin)
             for key, value in {"kind": forge.kind, "url": forge.url, "host-keys": host_keys}.items():
-                blob = put(blob, ["forge", key], value)
+                blob = put_in_block(blob, "forge", key, value, None)
     changes: dict[str, bytes | None] = dict.fromkeys(ci.replaced_wheels(folder))
     for path, content in {**files, "mesh.yaml": blob}.items():
         committed = query_git(folder, "cat-file", "blob", f"HEAD:{path}").stdout

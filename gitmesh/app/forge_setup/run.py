@@ -236,7 +236,7 @@ class _Setup(Struct):
         if not last.is_deployed and controller:
             self.result.notes += first_steps(checkout, controller)
         if holder := checkout.resolve()[0].holders.get("mesh-git"):
-            self.result.notes.append(f"retire the old git host: gitmesh unassign {holder} --pr")
+            self.result.notes.append(f"retire the old host: gitmesh unassign {holder.replace('@', ' ')} --pr")
 
     def _poll(
         self, fetch: Callable[[], NodeProgress], awaited: Callable[[NodeProgress], dict[str, str]]
