@@ -18,6 +18,7 @@ from gitmesh.core.data.marker import FreshStart
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import Orphan
+from gitmesh.core.model.transfer import replaced_paths
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.apply.placement import error_reason
 from gitmesh.host.data.store import expected_in, forget
@@ -123,6 +124,8 @@ def _paths_in_use(declaration: Declaration, applied: AppliedState) -> Iterator[t
 def _check_purgeable(root: RootDir, where: str, used: Mapping[str, str]) -> None:
     """Raise OSError if the directory is in use, contains a mount point or is on an unmounted disk."""
     for path, by in used.items():
+        if where.startswith(replaced_paths(path, "")[1]):
+            continue  # a transfer set this data aside inside a mount point
         if path.startswith("/") and (_is_within(root, path, where) or _is_within(root, where, path)):
             raise OSError(f"{by} uses {root.shown(path)}; revert the purge commit")
     whole = root.shown(where)
