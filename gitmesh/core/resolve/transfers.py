@@ -8,7 +8,7 @@ can only be cancelled or reverted.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from zlib import crc32
+from hashlib import sha256
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -62,6 +62,8 @@ def decide_transfers(mesh: Mesh, stored: Record, before: Record, after: Record) 
             planner.continue_transfer(assignment, old_id, pending[-1])
         elif request := pending_restore(before, assignment):
             planner.start_restore(assignment, old_id, request)
+        elif old_id and (entry.moving or entry.data_at or id_ in changes):
+            planner.start_move(assignment, old_id, stored.of(old_id), changes.get(id_, ()))
     return planner.finish()
 
 
@@ -218,7 +220,7 @@ class _TransferPlanner:
     def _next_id(self, parts: Sequence[Part]) -> str:
         """Return a new ID. It includes a checksum because a record from a backup repeats numbers."""
         ends = " ".join(f"{end.node}:{end.location}" for each in parts for end in (each.source, each.target))
-        return f"t{self.number}-{crc32(ends.encode()) & 0xFFFF:04x}"
+        return f"t{self.number}-{sha256(ends.encode()).hexdigest()[:4]}"
 
     def _start(self, transfer: RecordedTransfer) -> None:
         self.transfers[transfer.spec.id] = transfer

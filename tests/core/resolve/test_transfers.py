@@ -1,0 +1,266 @@
+"""Automatic moves, upgrades and restores, from the commit to the receipt."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.core.data.confirmations import apply_confirmations
+from gitmesh.core.data.orphans import purge_warning
+from gitmesh.core.data.receipts import receipt_of
+from gitmesh.core.model.record import DataOrigin, Record
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
+from tests.cases.test_cases import HERE
+from tests.core.commit_sequence import (
+    AT_SPARTA,
+    MOVED,
+    PINNED,
+    STORE,
+    declared,
+    resolve_next,
+)
+from tests.core.data.histories import BASE, NODES
+from tests.core.resolve.test_resolver import APP
+
+DATA, CLUSTER = "/var/lib/mesh/app/data", "/var/lib/mesh/postgres/data"
+SERVER, POSTGRES = "assignments/sparta/postgres.yaml", "modules/postgres/module.yaml"
+SETTINGS = AT_SPARTA[APP] + "as: app_athens\n"
+MESH_YAML = BASE["mesh.yaml"] + "gitmesh: '0.3.0'\n"
+START = {
+    **{f"nodes/{name}.yaml": BASE[f"nodes/{name}.yaml"] for name in NODES},
+    "mesh.yaml": MESH_YAML + "backup: {url: 'rest:https://backup.example.org/hellas'}\n",
+    "handed/backup-storage.yaml": (
+        HERE / "resolved/one-handed-value-for-many-nodes/handed/relay.yaml"
+    ).read_text(),
+    STORE: "",
+    APP: SETTINGS,
+    "modules/idle/module.yaml": "module: idle\ncontainers: {idle: {image: 'docker.io/a/idle:1@sha256:"
+    + "0" * 64
+    + "'}}\n",
+    "assignments/athens/idle.yaml": "",
+}
+MOVE = {APP: None, MOVED: SETTINGS}
+PLACE = {APP: SETTINGS + "place: {data: /srv/app}\n"}
+PIN = {APP: PINNED}
+UPGRADE = {
+    POSTGRES: BASE[POSTGRES]
+    .replace(":17.6", ":18.1")
+    .replace("env:\n", "env:\n      PGDATA: /var/lib/postgresql/data\n")
+}
+MOVE_SERVER = {
+    SERVER: None,
+    "assignments/athens/postgres.yaml": "holds: [mesh-store]\nas: postgres_sparta\n",
+    APP: SETTINGS.replace("@sparta", "@athens"),
+}
+
+
+def restore(request: int = 1) -> str:
+    return SETTINGS + f"restore: {{point: 4f2a9c1e, request: {request}}}\n"
+
+
+def revoke(node: str) -> dict[str, str]:
+    return {f"nodes/{node}.yaml": BASE[f"nodes/{node}.yaml"] + "state: revoked\n"}
+
+
+def deploy(record: Record, *changes):
+    resolution, codes = resolve_next(record, START, *changes)
+    assert not codes, resolution.refusals
+    return resolution
+
+
+def transfers(record: Record, identity: str = "app_athens"):
+    return [each.spec for each in record.transfers_of(identity)]
+
+
+def end(record: Record, *outcomes: str, identity: str = "app_athens") -> Record:
+    ended = zip(transfers(record, identity), outcomes, strict=False)
+    return apply_confirmations(record, [f"{each.id}:{outcome}" for each, outcome in ended])
+
+
+def orphans(record: Record) -> list[tuple[str, str]]:
+    return [(each.node, each.where) for each in record.orphans.values()]
+
+
+@pytest.fixture(scope="module")
+def first() -> Record:
+    return deploy(Record()).record
+
+
+@pytest.mark.parametrize(
+    ("change", "nodes", "old"),
+    [
+        (MOVE, NODES, ("athens", DATA)),
+        (PLACE, ["athens"], ("athens", DATA)),
+        (PIN, NODES, ("sparta", "postgres@sparta")),
+    ],
+)
+def test_one_commit_declares_a_transfer_and_its_receipt_orphans_the_old_copy(first, change, nodes, old):
+    started = deploy(first, change)
+    (transfer,) = transfers(started.record)
+    for node in NODES:
+        assert declared(started, node).transfers == ({transfer.id: transfer} if node in nodes else {})
+    spec = declared(started, transfer.leader).assignments[transfer.assignment]
+    assert transfer.writer == "app@athens"
+    assert not (spec.moving or spec.bring or spec.ran_as or spec.directories["data"].moving)
+    assert not apply_confirmations(started.record, [f"{transfer.assignment}.database"]).orphans
+
+    done = deploy(end(started.record, "done"), change).record
+    assert not done.transfers and orphans(done) == [old]
+    assert purge_warning(done, done.orphans["o1"]) is None
+    assert declared(deploy(done, change, {"purges.yaml": "[o1]"}), old[0]).purging.keys() == {"o1"}
+    (back,) = transfers(deploy(done).record)
+    assert not back.undoes and back.parts[0].source == transfer.parts[0].target
+
+
+def test_consumers_hold_while_their_server_moves(first):
+    (transfer,) = transfers(deploy(first, MOVE_SERVER).record, "postgres_sparta")
+    assert transfer.holds == ("app@athens",) and transfer.nodes.keys() == {*NODES}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {**MOVE, "mesh.yaml": MESH_YAML.replace("0.3.0", "0.2.0")},
+        {**MOVE, **revoke("athens")},
+        {**MOVE, MOVED: SETTINGS + "moved: [data]\n"},
+        {**MOVE, MOVED: SETTINGS + "fresh: [data]\n"},
+        {APP: SETTINGS + f"place: {{data: {DATA}/inner}}\n"},
+        {"assignments/delphi/vault.yaml": "holds: [mesh-vault]\nplace: {store: /srv/vault}\n"},
+    ],
+)
+def test_manual_moves_declare_no_transfer(first, change):
+    assert not deploy(first, change).record.transfers
+
+
+@pytest.mark.parametrize("change", [MOVE, PLACE, PIN])
+@pytest.mark.parametrize("outcome", ["done", "cancelled"])
+def test_revert_before_the_receipt_cancels_and_reverses(first, change, outcome):
+    reverted = deploy(deploy(first, change).record).record
+    forward, back = transfers(reverted)
+    assert forward.cancelled and back.undoes == forward.id and not back.cancelled
+    assert end(reverted, outcome) == reverted and not reverted.orphans
+    ended = deploy(end(reverted, outcome, outcome)).record
+    entry, target = ended.of("app@athens"), forward.parts[0].target
+    assert not (ended.transfers or entry.moving or entry.leaving or entry.ran_as)
+    assert orphans(ended) == [(target.node, target.provider or target.location)]
+
+
+@pytest.mark.parametrize(
+    ("change", "then"),
+    [
+        (MOVE, {MOVED: None, "assignments/sparta/app.yaml": SETTINGS}),
+        (MOVE, {MOVED: restore()}),
+        (PLACE, PIN),
+        (PIN, UPGRADE),
+    ],
+)
+def test_conflicting_change_waits_for_the_receipt(first, change, then):
+    record = deploy(first, change).record
+    both = {path: text for path, text in {**change, **then}.items() if text is not None or path in BASE}
+    assert resolve_next(record, START, both)[1] == {Code.TRANSFER_PENDING}
+    assert deploy(end(record, "done"), both).record.transfers
+
+
+@pytest.mark.parametrize(("outcome", "latest"), [("done", "delphi"), ("cancelled", "athens")])
+def test_unassign_cancels_and_keeps_both_copies(first, outcome, latest):
+    record = deploy(deploy(first, MOVE).record, {APP: None}).record
+    assert transfers(record)[0].cancelled and orphans(record) == [("sparta", "postgres@sparta")]
+    record = deploy(end(record, outcome), {APP: None}).record
+    assert {("athens", DATA), ("delphi", DATA)} < {*orphans(record)}
+    assert record.unassigned["app_athens"].moving == {"data": DataOrigin(latest, DATA)}
+
+
+def test_revoked_source_cancels_and_leaves_a_manual_move(first):
+    record = deploy(deploy(first, MOVE).record, MOVE, revoke("athens")).record
+    (transfer,) = transfers(record)
+    assert transfer.cancelled and "athens" not in transfer.nodes
+    after = declared(deploy(end(record, "cancelled"), MOVE, revoke("athens")), "delphi")
+    assert not after.transfers and after.assignments["app@delphi"].directories["data"].lost
+
+
+def test_revert_with_a_revoked_target_needs_no_receipt(first):
+    record = deploy(deploy(first, MOVE).record, revoke("delphi")).record
+    assert not (record.transfers or record.of("app@athens").moving or record.of("app@athens").ran_as)
+
+
+def test_revoked_follower_is_left_out(first):
+    (transfer,) = transfers(deploy(deploy(first, MOVE).record, MOVE, revoke("sparta")).record)
+    assert not transfer.cancelled and transfer.nodes.keys() == {"athens", "delphi"}
+
+
+def test_moved_takes_over_from_a_transfer(first):
+    manual = {**MOVE, MOVED: SETTINGS + "moved: [data]\n"}
+    record = deploy(deploy(first, MOVE).record, manual).record
+    assert transfers(record)[0].cancelled
+    assert deploy(end(record, "cancelled"), manual).record.of("app@delphi").came["data"].node == "athens"
+
+
+def test_major_upgrade_needs_only_the_image(first):
+    started = deploy(first, UPGRADE)
+    (transfer,) = transfers(started.record, "postgres_sparta")
+    assert (
+        transfer.parts[0].source == transfer.parts[0].target == Endpoint(Storage.CLUSTER, "sparta", CLUSTER)
+    )
+    assert declared(started, "sparta").assignments["postgres@sparta"].directories["data"].earlier == "17"
+    done = end(started.record, "done,data=0", identity="postgres_sparta")
+    (old,) = deploy(done, UPGRADE).record.orphans.values()
+    assert (old.where, old.versions) == (replaced_paths(CLUSTER, transfer.id)[0], {"postgres": "17"})
+
+
+@pytest.mark.parametrize(("outcome", "codes"), [("cancelled", set()), ("done", {Code.UPGRADE_UNSAID})])
+def test_reverted_upgrade_is_refused_if_it_completed(first, outcome, codes):
+    record = deploy(deploy(first, UPGRADE).record).record
+    assert [each.cancelled for each in transfers(record, "postgres_sparta")] == [True]
+    assert resolve_next(end(record, outcome, identity="postgres_sparta"), START)[1] == codes
+
+
+def test_restore_request_is_consumed_once(first):
+    started = deploy(first, {APP: restore()})
+    (transfer,) = declared(started, "sparta").transfers.values()
+    assert [each.name for each in transfer.parts] == ["data", "database"]
+    assert transfer.parts[1].source == Endpoint(Storage.POINT, "athens", "4f2a9c1e", generation=1)
+    inside = replaced_paths(DATA, transfer.id)[1]
+    progress = {
+        "athens": TransferProgress(phase=TransferPhase.DONE, kept={"data": inside}),
+        "sparta": TransferProgress(kept={"database": "app_athens_until_17"}),
+    }
+    record = apply_confirmations(started.record, [receipt_of(transfer, progress)])
+    assert (record.orphans["o1"].where, record.orphans["o2"].as_) == (inside, "app_athens_until_17")
+    assert purge_warning(record, record.orphans["o1"]) is None
+    for settings in (restore(), SETTINGS, None, restore()):
+        record = deploy(record, {APP: settings}).record
+        assert not record.transfers
+    assert deploy(record, {APP: restore(2)}).record.transfers.keys() == {"app_athens-r2"}
+
+
+def test_receipt_needs_the_leader_and_ignores_foreign_names(first):
+    (transfer,) = transfers(deploy(first, {APP: restore()}).record)
+    done = TransferProgress(
+        phase=TransferPhase.DONE, kept={"data": "/srv/other", "database": "other_until_1"}
+    )
+    assert (
+        receipt_of(transfer, {"athens": TransferProgress(phase=TransferPhase.ABORTED), "sparta": done})
+        is None
+    )
+    assert receipt_of(transfer, {"athens": done, "sparta": done}) == "app_athens-r1:done"
+
+
+def test_open_restore_is_superseded_or_withdrawn(first):
+    record = deploy(first, {APP: restore()}).record
+    assert deploy(record, {APP: restore(2)}).record.transfers.keys() == {"app_athens-r2"}
+    assert transfers(deploy(record).record)[0].cancelled
+
+
+def test_restore_replaces_the_move_from_a_lost_node(first):
+    started = deploy(first, {APP: None, MOVED: restore()}, revoke("athens"))
+    (transfer,) = transfers(started.record)
+    assert not (transfer.writer or transfer.cancelled) and transfer.nodes.keys() == {"delphi", "sparta"}
+    directory = declared(started, "delphi").assignments["app@delphi"].directories["data"]
+    assert directory.moved and not directory.moving
+
+
+def test_restore_allows_the_older_image_of_its_point():
+    record = deploy(Record(), UPGRADE).record
+    request = "restore: {point: 4f2a9c1e, request: 1}\n"
+    record = deploy(record, {SERVER: BASE[SERVER] + request, STORE: request}).record
+    assert record.of("postgres@sparta").versions == {"postgres": "17"}
