@@ -206,6 +206,8 @@ def _highlights(plan: MeshPlan) -> Iterator[str]:
     for step in plan.kept:
         if step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) not in new:
             yield f"starts EMPTY: {_truncated_code(_describe_step(step).partition(' ')[2])}"
+        elif step.verb is Verb.RESTORE_DATA:
+            yield f"REPLACED from a backup: {_truncated_code(step.subject)}"
         elif step.verb is Verb.PURGE_DATA:
             yield f"PURGED permanently: {_truncated_code(step.subject)}"
     yield from (

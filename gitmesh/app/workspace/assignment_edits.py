@@ -25,6 +25,7 @@ from gitmesh.app.workspace.arguments import (
 )
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -133,7 +134,6 @@ def pin_provider(
 ) -> MeshEdit:
     """Return the edit that pins each (assignment, requirement) to `provider`, or unpins it for None."""
     drafts: dict[str, AssignmentDraft] = {}
-    notes = []
     for id_, name in requirements:
         opened, module = open_assignment(checkout, id_)
         draft = drafts.setdefault(id_, opened)
@@ -146,15 +146,9 @@ def pin_provider(
         draft.put(["pins", name], provider)
         if checkout.record.of(id_).providers.get(name, provider) != provider:
             draft.drop_used_confirmations(id_, name)
-            resource = checkout.record.of(id_).resources.get(name)
-            contract = resource and checkout.mesh.contracts.get(resource.contract)
-            if contract and contract.keeps_content:
-                notes.append(
-                    f"the data of {id_}.{name} is not moved automatically; for details, run: gitmesh plan"
-                )
-    notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
+    notes = [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
     changes = {draft.path: draft.blob for draft in drafts.values()}
-    return MeshEdit(checkout, changes, list(drafts), notes)
+    return with_data_notes(MeshEdit(checkout, changes, list(drafts), notes))
 
 
 def place_requirement(checkout: Checkout, assignment: str, requirement: str, where: str | None) -> MeshEdit:
@@ -170,7 +164,7 @@ def place_requirement(checkout: Checkout, assignment: str, requirement: str, whe
         recorded = checkout.record.of(assignment).places.get(requirement)
         if recorded is not None and recorded.rstrip("/") != placed:
             draft.drop_used_confirmations(assignment, requirement)
-    return draft_edit(draft, assignment)
+    return with_data_notes(draft_edit(draft, assignment))
 
 
 def choose_default_provider(checkout: Checkout, contract: str, provider: str) -> MeshEdit:
@@ -181,4 +175,4 @@ def choose_default_provider(checkout: Checkout, contract: str, provider: str) ->
     check_provider(mesh, contract, provider)
     if "mesh.yaml" not in checkout.files:
         raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
-    return MeshEdit(checkout, request_changes(checkout, "choose", {(contract,): provider}))
+    return with_data_notes(MeshEdit(checkout, request_changes(checkout, "choose", {(contract,): provider})))

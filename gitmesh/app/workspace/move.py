@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.workspace.arguments import check_node_exists, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.data_notes import transfer_notes
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
@@ -114,7 +115,11 @@ def _rename_module_in_id(id_: str, old: str, new: str) -> str:
 
 def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list[str]) -> Iterator[str]:
     """Yield notes on which directories to copy from where. The record accounts for unfinished moves."""
-    recorded = after.resolve()[0].record.of(new)
+    record = after.resolve()[0].record
+    recorded = record.of(new)
+    if record.transfers_of(recorded.as_):
+        yield from dict.fromkeys(transfer_notes(after))
+        return
     known = any(each.as_ == recorded.as_ for each in after.record.assignments.values())
     by_node: dict[str, list[str]] = {}
     for name in directories:

@@ -26,6 +26,9 @@ def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
 
     Write PROVIDER as MODULE@NODE. The default applies only if several providers are possible: a pin, or a
     provider on the consumer's own node, takes precedence. The choice is stored in choose.d/.
+
+    With `gitmesh: '0.3.0'` in mesh.yaml, a PostgreSQL or MariaDB database that changes provider is copied
+    when the commit is deployed. The service is stopped during the copy, and the old database is kept.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)

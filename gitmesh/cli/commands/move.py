@@ -25,7 +25,11 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     """Move a service to another node, or rename a module.
 
     Moves ASSIGNMENT to NODE with its identity, values and consumers, so its databases and logins do not
-    change. You must copy its directories to the new node; the service waits there until you have.
+    change. When the commit is deployed, the nodes copy its directories while it runs, and stop it only for
+    the handover. The old copy is kept until you purge it.
+
+    Git, the vault and the edge need a manual copy, as do all services if `gitmesh` in mesh.yaml is older than
+    0.3.0. `gitmesh plan` shows which data moves automatically.
 
     With MODULE and NAME, updates every reference to a module whose folder you renamed to NAME.
 

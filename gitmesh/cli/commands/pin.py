@@ -40,6 +40,9 @@ def pin(
 
     Write ASSIGNMENT and PROVIDER as module@node. Pass --unset instead of PROVIDER to remove the pin. With
     --also, either all the pins are written or none is.
+
+    With `gitmesh: '0.3.0'` in mesh.yaml, a PostgreSQL or MariaDB database that changes provider is copied
+    when the commit is deployed. The service is stopped during the copy, and the old database is kept.
     """
     from gitmesh.app.workspace.assignment_edits import pin_provider
     from gitmesh.app.workspace.behind_main import open_to_edit

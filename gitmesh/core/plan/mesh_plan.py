@@ -35,6 +35,7 @@ from gitmesh.core.plan.node_plan import (
 )
 from gitmesh.core.plan.review import ValueChange, changed_values, held_by_rollout
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
+from gitmesh.core.plan.transfer_plan import address_steps, transfer_steps
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.upgrades import upgrade_steps
@@ -56,7 +57,7 @@ class MeshPlan(Struct, frozen=True):
     """All effects of a commit.
 
     - `nodes`: the plans of changed nodes. `everywhere`: steps for every node.
-    - `kept`: steps that keep, move, reclaim or purge data.
+    - `kept`: steps that keep, move, restore, reclaim or purge data, and the addresses that moves change.
     - `moved`, `renamed`: new assignment IDs and node names, by their old ones.
     - `dropped`: recorded assignments that are removed.
     - `tentative`: new allocations, which may change if another commit merges first.
@@ -141,7 +142,9 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         ),
         kept=(
             *_data_steps(old.mesh, record, new, new_nodes, moved),
+            *transfer_steps(record, new),
             *upgrade_steps(old.mesh, old.record, new.mesh, new.record, moved),
+            *sort_steps(address_steps(old, new, moved)),
         ),
         causes=shared_changes(old, new),
         moved=moved,
@@ -422,6 +425,13 @@ def _data_steps(
         why = (f"orphan {id_}", f"was {orphan.assignment}.{orphan.requirement}")
         yield Step(Verb.KEEP_DATA, describe_orphan(orphan), why)
     for id_, taken in sorted(new.taken_up.items()):
+        if taken.requirement in after.of(taken.assignment).transferring:
+            yield Step(
+                Verb.KEEP_DATA,
+                describe_orphan(taken.orphan),
+                (f"was orphan {id_}", "set aside for the incoming data"),
+            )
+            continue
         why = (f"orphan {id_}", f"by {taken.assignment}.{taken.requirement}")
         purged = (
             (f"if the node has already purged the data, the service {_AWAITS_RESTORE}",)
@@ -464,7 +474,7 @@ def _data_steps(
                     why = ("from its backup", "restore it with gitmesh vault recover")
                 yield Step(Verb.MOVE_DATA, f"{id_}.{name}", why)
         for name, provider in sorted(each.leaving.items()):
-            if earlier.leaving.get(name) != provider:
+            if earlier.leaving.get(name) != provider and name not in each.transferring:
                 yield Step(
                     Verb.LEAVE_PROVIDER, f"{id_}.{name}", (provider, "the data stays at that provider")
                 )
@@ -513,7 +523,7 @@ def _empty_starts(
         provider = before.data_at.get(old, before.providers.get(old))
         elsewhere = name in after.resources and renamed.get(str(provider), provider) != place
         under_way = name in after.data_at or name in after.moving or after.has_moved(name)
-        under_way |= name in assignment.awaited
+        under_way |= name in (*assignment.awaited, *after.transferring)
         same_location = _used_same_location(before, after, name, renamed)
         if is_fresh or ((not old or elsewhere) and not under_way and not same_location):
             unknown = same_location or (not old and name in assignment.place)

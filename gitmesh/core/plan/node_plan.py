@@ -351,7 +351,8 @@ def _directory_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[
         elif first not in previous:
             yield Step(Verb.MAKE_DIRECTORY, name, (new.location,))
         elif old.location != new.location:
-            why = (f"{old.location} to {new.location}", "waits until the data is copied")
+            waits = () if new.moved and new.left is None else ("waits until the data is copied",)
+            why = (f"{old.location} to {new.location}", *waits)
             yield Step(Verb.MOVE_DIRECTORY, name, why)
         elif old != new:
             yield Step(Verb.CHANGE_DIRECTORY, name, tuple(changed_keys(old, new)))

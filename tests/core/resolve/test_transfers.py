@@ -10,6 +10,7 @@ from gitmesh.core.data.receipts import receipt_of
 from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
+from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.cases.test_cases import HERE
 from tests.core.commit_sequence import (
     AT_SPARTA,
@@ -264,3 +265,26 @@ def test_restore_allows_the_older_image_of_its_point():
     request = "restore: {point: 4f2a9c1e, request: 1}\n"
     record = deploy(record, {SERVER: BASE[SERVER] + request, STORE: request}).record
     assert record.of("postgres@sparta").versions == {"postgres": "17"}
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (MOVE, {("move-data", "app@delphi.data"), ("change-address", "app@delphi.http")}),
+        (PIN, {("move-data", "app@athens.database"), ("change-address", "app@athens.database")}),
+        (
+            MOVE_SERVER,
+            {
+                ("move-data", "postgres@athens.data"),
+                ("change-address", "postgres@athens.sql"),
+                ("change-address", "app@athens.database"),
+            },
+        ),
+        ({APP: restore()}, {("restore-data", "app@athens.data"), ("restore-data", "app@athens.database")}),
+    ],
+)
+def test_plan_names_the_data_and_the_addresses(first, change, expected):
+    started = deploy(first, change)
+    assert {(each.verb, each.subject) for each in plan_mesh(deploy(first), started).kept} == expected
+    assert not plan_mesh(started, deploy(started.record, change)).kept
+    assert "cancel-transfer" in {each.verb for each in plan_mesh(started, deploy(started.record)).kept}

@@ -1,0 +1,72 @@
+"""Plan steps for automatic transfers, and for the addresses that a move changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from gitmesh.core.model.mesh import ProviderKind
+from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.transfer import Endpoint, Storage
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.resolver import Resolution
+
+
+def transfer_steps(before: Record, new: Resolution) -> Iterator[Step]:
+    """Yield a step for each dataset that starts to move or is restored, and for each cancelled transfer."""
+    for id_, transfer in sorted(new.record.transfers.items()):
+        spec, known = transfer.spec, before.transfers.get(id_)
+        if known and spec.cancelled and not known.spec.cancelled:
+            yield Step(Verb.CANCEL_TRANSFER, spec.assignment, ("unless the handover has already happened",))
+        for part in () if known else spec.parts:
+            subject, request = f"{spec.assignment}.{part.name}", new.mesh.assignments[spec.assignment].restore
+            if request and part.source.kind is Storage.POINT:
+                point = f"from restore point {request.point[:8]}"
+                effect = (
+                    f"replaces the writes since {request.taken or 'that point'} at {_describe(part.target)}"
+                )
+                yield Step(
+                    Verb.RESTORE_DATA, subject, (point, effect, "the replaced data is kept until purged")
+                )
+            elif part.source != part.target:
+                route = f"from {_describe(part.source)}", f"to {_describe(part.target)}"
+                when = "only if the cancelled move completed" if spec.undoes else "copied automatically"
+                yield Step(Verb.MOVE_DATA, subject, (*route, when))
+
+
+def _describe(endpoint: Endpoint) -> str:
+    return endpoint.provider or f"{endpoint.location} on {endpoint.node}"
+
+
+def address_steps(old: Resolution, new: Resolution, moved: Mapping[str, str]) -> Iterator[Step]:
+    """Yield a step for each port of a moved assignment, and each provider's endpoint, whose address changes.
+
+    `moved` maps old assignment IDs to new ones.
+    """
+    for (id_, name), before in old.bindings.items():
+        after = new.bindings.get((moved.get(id_, id_), name))
+        if after is not None and after.by != before.by:
+            previous, current = _address_of(old, before), _address_of(new, after)
+            if previous and current and previous != current:
+                yield Step(
+                    Verb.CHANGE_ADDRESS, f"{after.consumer.id}.{name}", (f"from {previous}", f"to {current}")
+                )
+
+
+def _address_of(resolution: Resolution, binding: Binding) -> str | None:
+    """Return the address at which clients reach a port or a provider, or None if there is none."""
+    requirement, node = binding.requirement, resolution.mesh.nodes[binding.consumer.node]
+    if requirement.kind is ProviderKind.HOST and requirement.contract == "port":
+        port = binding.fields["port"]
+        by_reach = {
+            "public": f"{node.public or node.address}:{port}",
+            "local": f"127.0.0.1:{port} on {node.name}",
+        }
+        return by_reach.get(binding.rule, str(binding.fields["address"]))
+    if {"host", "port"} <= binding.contract.fields.keys():
+        host, port = (
+            resolution.reader.field(binding.consumer.id, requirement.name, key) for key in ("host", "port")
+        )
+        if isinstance(host, str) and isinstance(port, str | int):  # not a provider's answer
+            return f"{host}:{port}"
+    return None
