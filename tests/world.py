@@ -156,6 +156,10 @@ class World:
             assert pulled.settled and (pulled.seq, pulled.remarks) == (glanced.seq, glanced.remarks)
         return pulled
 
+    def use_manual_moves(self) -> None:
+        """Switch the mesh to release 0.2.0, in which the operator copies the data of every move."""
+        self.edit("mesh.yaml", ["gitmesh"], "0.2.0")
+
     def name_first_release(self) -> None:
         """Switch the mesh to release 0.1.0 and that release's Caddy module."""
         self.edit("mesh.yaml", ["gitmesh"], "0.1.0")

@@ -34,6 +34,7 @@ REQUIRES = {
 def create_world(folder: Path) -> World:
     """Commit two servers and two applications without deploying them."""
     world = World.begin(folder)
+    world.use_manual_moves()
     shutil.rmtree(world.mesh / "assignments")
     for each in (world.mesh / "modules").iterdir():
         if each.name not in ("postgres", "gitmesh-vault"):

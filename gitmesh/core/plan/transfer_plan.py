@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from gitmesh.core.model.ids import renamed_id
 from gitmesh.core.model.mesh import ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
@@ -41,11 +42,12 @@ def _describe(endpoint: Endpoint) -> str:
 def address_steps(old: Resolution, new: Resolution, moved: Mapping[str, str]) -> Iterator[Step]:
     """Yield a step for each port of a moved assignment, and each provider's endpoint, whose address changes.
 
-    `moved` maps old assignment IDs to new ones.
+    `moved` maps old assignment IDs to new ones. A renamed node keeps its address and its former host name.
     """
+    nodes = {each.was: name for name, each in new.mesh.nodes.items() if each.was}
     for (id_, name), before in old.bindings.items():
         after = new.bindings.get((moved.get(id_, id_), name))
-        if after is not None and after.by != before.by:
+        if after is not None and after.by != nodes.get(before.by, renamed_id(before.by, nodes)):
             previous, current = _address_of(old, before), _address_of(new, after)
             if previous and current and previous != current:
                 yield Step(

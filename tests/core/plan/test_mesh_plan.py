@@ -74,7 +74,14 @@ def test_a_move_keeps_its_identity_and_names_the_data_that_has_to_follow() -> No
     )
     assert moved.moved == {"gitea@athens": "gitea@delphi"} and moved.dropped == ()
     why = ("from /var/lib/mesh/gitea/files on athens", "waits until the data is copied")
-    assert moved.kept == (Step(Verb.MOVE_DATA, "gitea@delphi.files", why),)
+    assert moved.kept == (
+        Step(Verb.MOVE_DATA, "gitea@delphi.files", why),
+        Step(
+            Verb.CHANGE_ADDRESS,
+            "gitea@delphi.http",
+            ("from athens.hellas.internal:31000", "to delphi.hellas.internal:31000"),
+        ),
+    )
     assert "identity gitea_athens of gitea@delphi" not in moved.tentative
     secrets = {each.step for each in moved.secrets}
     assert Step(Verb.MOVE_SECRET, "gitea@delphi.database", ("was gitea@athens.database",)) in secrets
@@ -130,7 +137,9 @@ def test_new_data_starts_empty_but_renamed_data_does_not() -> None:
     why = ("from postgres@sparta", "waits until the data is copied")
     assert Step(Verb.MOVE_DATA, "gitea@athens.database", why) in moving.kept
     back, _ = planned(moved, second)
-    assert {each.verb for each in back.kept} == {Verb.KEEP_DATA}, "its own data is where it was all along"
+    assert {each.verb for each in back.kept} == {Verb.KEEP_DATA, Verb.CHANGE_ADDRESS}, (
+        "its own data is where it was all along"
+    )
     fresh, _ = planned(
         resolved(second, begun.record), {**pinned, GITEA: f"fresh: [database]\n{pinned[GITEA]}"}
     )
