@@ -1,6 +1,6 @@
 """Datasets, their states and the events that change them. `transitions.advance` connects the three.
 
-A dataset is the persistent data of one requirement. docs/concepts/data-safety.md has the state diagram.
+A dataset is the persistent data of one requirement. docs/concepts/data-safety.md has the table of states.
 """
 
 from __future__ import annotations
