@@ -169,7 +169,7 @@ def daemon_pid(home: Path) -> int | None:
     """Return the process ID of the running daemon, which keeps its PID file locked, or None."""
     with suppress(FileNotFoundError, ValueError), (home / "pid").open() as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             return int(file.read())
     return None
