@@ -103,9 +103,10 @@ def upgrade_service_data(root: Path, name: str, on_step: Callable[[str], None]) 
 
     Return the assignment ID and the command that lets the service start, which is empty if none is needed.
     """
+    from gitmesh.host.data.drivers.cluster_servers import UpgradeError
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.programs import ContainerError
-    from gitmesh.host.pull.upgrade import UpgradeError, upgrade
+    from gitmesh.host.pull.upgrade import upgrade
 
     with node_errors("pull"), _interrupt_only_once():
         id_ = local_assignment(root, name)[1]

@@ -20,6 +20,8 @@ from gitmesh.trust.secret import Secret
 Rotation = Literal["two", "in-place"]
 """Whether a backend holds both credentials during a rotation (D2) or replaces its only credential (D8)."""
 
+REPLACED_DATABASE = re.compile(r"[a-z][a-z0-9_]{0,17}_until_[0-9]{10,}", re.ASCII)
+"""The name of a database that a transfer replaced. It has no logins of its own."""
 IDENTITY = re.compile(r"[a-z][a-z0-9_]{0,17}", re.ASCII)
 """A consumer's identity (`core.model.identity`), from which all names on a backend derive."""
 

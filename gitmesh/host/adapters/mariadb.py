@@ -16,6 +16,7 @@ from gitmesh.core.data.copy_commands import HALF
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import (
     IDENTITY,
+    REPLACED_DATABASE,
     Backend,
     BrokenResourceError,
     Consumer,
@@ -179,6 +180,10 @@ class MariaDB(ServerAdapter):
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Drop the consumer's database, its logins and the databases left by restores."""
+        if REPLACED_DATABASE.fullmatch(consumer.as_):
+            with self.admin_session(backend) as session:
+                session.run(f"DROP DATABASE IF EXISTS `{consumer.as_}`")
+            return
         self.remove(backend, consumer)
         with self.admin_session(backend) as session:
             for end in ("", "_being_brought_over"):  # the second is left by an interrupted trial load

@@ -19,6 +19,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import (
     IDENTITY,
+    REPLACED_DATABASE,
     Backend,
     Consumer,
     Credential,
@@ -175,6 +176,10 @@ class Postgres(ServerAdapter):
 
         Raises `RejectedError` if the database belongs to another role.
         """
+        if REPLACED_DATABASE.fullmatch(consumer.as_):
+            with self.admin_session(backend, "postgres") as session:
+                session.run(f"DROP DATABASE IF EXISTS {quote_identifier(consumer.as_)} WITH (FORCE)")
+            return
         self.remove(backend, consumer)
         name = quote_identifier(consumer.as_)
         with self.admin_session(backend, "postgres") as session:

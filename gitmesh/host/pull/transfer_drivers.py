@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
-from gitmesh.core.model.transfer import Storage
-from gitmesh.host.data.drivers.base import PartContext, SourceDriver, TargetDriver, TransferError
-from gitmesh.host.data.drivers.database import databases_of
+from functools import partial
+
+from gitmesh.core.model.transfer import Endpoint, Storage, Transfer
+from gitmesh.host.data.drivers.base import NotYetError, PartContext, SourceDriver, TargetDriver, TransferError
+from gitmesh.host.data.drivers.cluster import ClusterTarget
+from gitmesh.host.data.drivers.database import Database, database_at
+from gitmesh.host.data.drivers.database_source import DatabaseSource
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
 from gitmesh.host.data.drivers.directory import DirectorySource, DirectoryTarget
 from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.steps.admit import fill_allowed
+from gitmesh.host.runtimes.images import image_exists
 
 
 def source_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -> SourceDriver | None:
@@ -16,6 +24,10 @@ def source_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
     match context.part.source.kind:
         case Storage.DIRECTORY:
             return DirectorySource(context, node.applied_declaration(context.transfer.writer))
+        case Storage.DATABASE:
+            return DatabaseSource(context, _database(bundle, context, context.part.source))
+        case Storage.CLUSTER:
+            return None
         case other:
             raise TransferError(f"this node cannot export a {other}")
 
@@ -27,7 +39,25 @@ def target_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
         case Storage.DIRECTORY:
             return DirectoryTarget(context, bundle.declaration)
         case Storage.DATABASE:
-            for each in databases_of(bundle.declaration):
-                if (each.provider, each.name) == (end.provider, end.location):
-                    return DatabaseTarget(context, each)
+            return DatabaseTarget(context, _database(bundle, context, end))
+        case Storage.CLUSTER:
+            source = DirectorySource(context, node.applied_declaration(context.transfer.writer))
+            versions = partial(_old_and_new_version, node, bundle, context.transfer)
+            return ClusterTarget(context, source, DirectoryTarget(context, bundle.declaration), versions)
     raise TransferError(f"{node.name} has no {end.kind} {end.location}")
+
+
+def _database(bundle: OpenedBundle, context: PartContext, end: Endpoint) -> Database:
+    return database_at(bundle.declaration, end, f"{context.transfer.assignment}.{context.part.name}")
+
+
+def _old_and_new_version(
+    node: LocalNode, bundle: OpenedBundle, transfer: Transfer
+) -> tuple[FilledAssignment, FilledAssignment]:
+    old = last_applied(node).get(transfer.writer)
+    new = fill_allowed(node, bundle).assignments.get(transfer.assignment)
+    if old is None:
+        raise TransferError("this node no longer has the old version's configuration; revert the upgrade")
+    if new is None or not all(image_exists(each.spec.image) for each in new.containers.values()):
+        raise NotYetError("waiting for the new version's image and secrets")
+    return old, new

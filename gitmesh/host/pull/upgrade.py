@@ -1,33 +1,38 @@
 """`gitmesh pull --upgrade`: migrate PostgreSQL data to the declared major version (G8).
 
-Both servers run as declared, but without a network. The old server takes its service's container name, which
-podman keeps unique. That prevents two servers on the same files, which PostgreSQL cannot detect across
-containers. An undo record is written first, so the next pull can clean up after a crash.
+This is the manual form of `host.data.drivers.cluster`, for upgrades that are not declared as transfers.
+An undo record is written first, so the next pull can clean up after a crash.
 """
 
 from __future__ import annotations
 
 import json
 import shlex
-import shutil
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gitmesh.core.data.marker import AwaitedContent
 from gitmesh.core.model import codec
 from gitmesh.core.model.database_images import POSTGRESQL
+from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import compare_versions, version_in
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.fsops import RootDir, exclusive_lock
-from gitmesh.host.apply.placement import Placement, place_files
 from gitmesh.host.data.copy_hints import UPGRADE_PAGE
-from gitmesh.host.data.drivers.base import TransferError
+from gitmesh.host.data.drivers.cluster_servers import (
+    DeclaredServer,
+    IsolatedServers,
+    UpgradeError,
+    check_free_space,
+    find_server,
+    manual_upgrade_error,
+    remove_servers,
+)
 from gitmesh.host.data.executor import run_local
 from gitmesh.host.data.journal import remove_journal
 from gitmesh.host.data.observe import is_awaited
@@ -37,8 +42,7 @@ from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.markers import MARKER, NEXT_PLACE, folder_of, holds_anything, marker_in
 from gitmesh.host.node.pause import active_pause, paused_assignments
-from gitmesh.host.node.programs import ContainerError, podman, run, stop_container, systemctl, unit_state
-from gitmesh.host.node.state import APPLIED, AppliedAssignment
+from gitmesh.host.node.programs import ContainerError, run, stop_container, systemctl, unit_state
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
@@ -47,36 +51,16 @@ from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.runtimes import manual_changes
-from gitmesh.host.runtimes.base import FILES, SECRETS, container_files, hosts_path, text_file
 from gitmesh.host.runtimes.create import create_runtime
-from gitmesh.host.runtimes.data_versions import host_path_of
 from gitmesh.host.runtimes.images import image_environment, image_exists
-from gitmesh.host.runtimes.ownership import ownership_from_images
 from gitmesh.host.runtimes.postgres_upgrade import (
-    NO_LIMIT,
-    OLD_SOCKETS,
-    SOCKETS,
-    ClusterServer,
     check_dump,
-    load_dump,
-    settings_left_behind,
 )
-from gitmesh.host.runtimes.run_options import build_run_options
-from gitmesh.host.runtimes.units import MeshOwner, volume_name
+from gitmesh.host.runtimes.units import MeshOwner
 
 _UNDO = f"{HOME}/upgrade.json"
 _TEMPORARY_ID = "upgrade"
 """The assignment id in the temporary servers' file paths. Real ids contain `@`, so it cannot collide."""
-_SHARED_SOCKETS = f"{SECRETS}/{_TEMPORARY_ID}/sockets"
-_LABEL = "gitmesh.upgrade"
-_OMITTED_OPTIONS = ("network", "network-alias", "publish", "pid", "health-", "no-healthcheck", "stop-")
-"""Prefixes of the container options that the temporary servers omit."""
-_DEFAULT_WAL_BYTES = 1 << 30
-"""Bytes of write-ahead log that a server keeps by default."""
-
-
-class UpgradeError(TransferError):
-    """The upgrade is not possible or has failed. The old data is unchanged."""
 
 
 class _Undo(Struct, frozen=True):
@@ -84,15 +68,6 @@ class _Undo(Struct, frozen=True):
 
     location: str
     units: tuple[str, ...]
-
-
-class _DeclaredServer(Struct, frozen=True):
-    """A PostgreSQL server's `container`, and its `cluster` folder within the directory at `location`."""
-
-    filled: FilledAssignment
-    container: str
-    location: str
-    cluster: str
 
 
 def upgrade(installation: Installation, id_: str, now: int, progress: Callable[[str], None]) -> str:
@@ -113,14 +88,16 @@ def upgrade(installation: Installation, id_: str, now: int, progress: Callable[[
         filled = None if bundle is None else admit(node, fill(node, bundle)).declaration.assignments.get(id_)
         if bundle is None or filled is None:
             raise UpgradeError("the assignment is waiting for something else; run `gitmesh pull` for details")
+        if _is_automatic(root, bundle.declaration, id_):
+            raise UpgradeError("this upgrade runs automatically; see `gitmesh status`")
         name = _pending_directory(root, filled)
         if not create_runtime(
             root, bundle.declaration, bundle.values, installation.runtime
         ).starts_containers:
-            raise _manual_upgrade_error("this node runs no containers")
+            raise manual_upgrade_error("this node runs no containers")
         if not all(image_exists(each.spec.image) for each in filled.containers.values()):
             raise UpgradeError("the new image has not been pulled yet; run `gitmesh pull` for details")
-        new = _find_server(filled, filled.directories[name].location)
+        new = find_server(filled, filled.directories[name].location)
         _check_not_downgrade(new, name)
         before: list[FilledAssignment | None] = [*last_applied(node).values()]
         if history := node.state.run_histories().get(id_):
@@ -136,7 +113,7 @@ def upgrade(installation: Installation, id_: str, now: int, progress: Callable[[
             part = Part(name, *(Endpoint(Storage.CLUSTER, node.name, each.location) for each in (old, new)))
             transfer = Transfer(id=_TEMPORARY_ID, as_=filled.spec.as_, assignment=id_, parts=(part,))
             owner = MeshOwner(bundle.declaration.mesh, bundle.declaration.name)
-            target = _ClusterTarget(root, owner, old, new, progress)
+            target = _ManualUpgrade(root, IsolatedServers(root, owner, _TEMPORARY_ID, old, new), progress)
             run_local(root, transfer, lambda _: target, now, progress)
         return "" if is_confirmed else assign_command(id_, f"--moved {name}")
 
@@ -160,10 +137,7 @@ def _undo_upgrade(root: RootDir) -> None:
         raise DamagedStateError(
             root.shown(_UNDO), "is damaged", "remove the file and reboot the machine"
         ) from None
-    for each in podman("ps", "--all", "--quiet", f"--filter=label={_LABEL}").split():
-        podman("rm", "--force", "--ignore", "--volumes", each)
-    for folder in (FILES, SECRETS):
-        root.remove_tree(f"{folder}/{_TEMPORARY_ID}")
+    remove_servers(root, _TEMPORARY_ID)
     if not root.exists(f"{undo.location}/{MARKER}"):
         # Delete first, because the old server may need the space.
         run("find", root.shown(undo.location), "-mindepth", "1", "!", "-path", "*/lost+found*", "-delete")
@@ -177,10 +151,6 @@ def _undo_upgrade(root: RootDir) -> None:
 # --- Preflight checks ---
 
 
-def _manual_upgrade_error(why: str) -> UpgradeError:
-    return UpgradeError(f"{why}, so the data must be upgraded manually ({UPGRADE_PAGE})")
-
-
 def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
     """Raise `UpgradeError` during a pause: the database would stay down without status reporting it."""
     pause = active_pause(root, None, now)
@@ -189,6 +159,10 @@ def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
         raise UpgradeError(
             f"the new server cannot start during a pause; first run: gitmesh node resume {name}".strip()
         )
+
+
+def _is_automatic(root: RootDir, declaration: Declaration, id_: str) -> bool:
+    return any(each.assignment == id_ for each in declaration.transfers.values())
 
 
 def _pending_directory(root: RootDir, filled: FilledAssignment) -> str:
@@ -201,37 +175,13 @@ def _pending_directory(root: RootDir, filled: FilledAssignment) -> str:
         )
     origin = filled.directories[names[0]].moving
     if origin is not None and not filled.id.endswith(f"@{origin.node}"):
-        raise _manual_upgrade_error(f"the assignment is moving from {origin.node}")
+        raise manual_upgrade_error(f"the assignment is moving from {origin.node}")
     if names[1:]:
-        raise _manual_upgrade_error("the assignment has more than one new directory")
+        raise manual_upgrade_error("the assignment has more than one new directory")
     return names[0]
 
 
-def _find_server(filled: FilledAssignment, location: str) -> _DeclaredServer:
-    """Return the one PostgreSQL server whose cluster is in `location`, or raise `UpgradeError`."""
-    found = []
-    for name, each in filled.containers.items():
-        writes = (one.location for one in each.spec.mounts.values() if not one.read_only)
-        if any(is_at_or_below(one, location) for one in writes):
-            variables = image_environment(each.spec.image) | dict(each.env)
-            folder = variables.get(POSTGRESQL.folder) or POSTGRESQL.usual
-            if POSTGRESQL.version in variables:
-                found.append(_DeclaredServer(filled, name, location, host_path_of(each, folder) or ""))
-                if not is_at_or_below(found[-1].cluster, location):
-                    raise UpgradeError(
-                        f"{name} would store its data in {folder}, outside {location}; mount the directory "
-                        "at that path in the module, or set PGDATA"
-                    )
-    if len(found) != 1:
-        raise _manual_upgrade_error(
-            "the assignment has several servers"
-            if found
-            else "the image is not based on the PostgreSQL image"
-        )
-    return found[0]
-
-
-def _check_not_downgrade(new: _DeclaredServer, name: str) -> None:
+def _check_not_downgrade(new: DeclaredServer, name: str) -> None:
     """Raise `UpgradeError` for a downgrade, because pg_dumpall cannot read a newer server.
 
     In that case the target directory holds the data needed for a rollback.
@@ -248,8 +198,8 @@ def _check_not_downgrade(new: _DeclaredServer, name: str) -> None:
 
 
 def _find_old_server(
-    root: RootDir, before: Iterable[FilledAssignment], new: _DeclaredServer, name: str
-) -> _DeclaredServer:
+    root: RootDir, before: Iterable[FilledAssignment], new: DeclaredServer, name: str
+) -> DeclaredServer:
     """Return the server in `before` that has the data of directory `name`, or raise `UpgradeError`."""
     awaited = new.filled.directories[name]
     # The marker is not enough, because directories left by earlier upgrades have it too.
@@ -258,7 +208,7 @@ def _find_old_server(
         for each in filled.directories.values():
             if marker is None or each.marker != marker or each.location != origin:
                 continue
-            old, kept = _find_server(filled, each.location), folder_of(marker.as_, marker.directory)
+            old, kept = find_server(filled, each.location), folder_of(marker.as_, marker.directory)
             if marker_in(root, old.location) != marker or not root.exists(f"{old.cluster}/PG_VERSION"):
                 raise UpgradeError(
                     f"the data is not in {root.shown(old.cluster)}; run `gitmesh pull` for details"
@@ -275,7 +225,7 @@ def _find_old_server(
     )
 
 
-def _is_migrated(root: RootDir, old: _DeclaredServer, new: _DeclaredServer, subs: Collection[str]) -> bool:
+def _is_migrated(root: RootDir, old: DeclaredServer, new: DeclaredServer, subs: Collection[str]) -> bool:
     """Return whether the data is already migrated. Raise `UpgradeError` if the target has other content."""
     new_marker = root.read_if_there(f"{new.location}/{MARKER}")
     if new_marker == root.read(f"{old.location}/{MARKER}"):
@@ -286,47 +236,30 @@ def _is_migrated(root: RootDir, old: _DeclaredServer, new: _DeclaredServer, subs
     return False
 
 
-def _check_free_space(root: RootDir, old: _DeclaredServer, new: _DeclaredServer) -> None:
-    """Raise `UpgradeError` unless the new disk can hold the old data and a write-ahead log."""
-    used = run("du", "--summarize", "--block-size=1", root.shown(f"{old.cluster}/base")).stdout.split()
-    size, place = int(used[0]) if used else 0, root.path / new.location.lstrip("/")
-    needed = size + min(size, _DEFAULT_WAL_BYTES)
-    free = shutil.disk_usage(next(each for each in (place, *place.parents) if each.exists())).free
-    if free < needed:
-        raise UpgradeError(
-            f"{place} has {free >> 20} MiB free, but the upgrade needs about {needed >> 20} MiB; free some "
-            "space or choose another place"
-        )
-
-
 # --- Migration ---
 
 
-class _ClusterTarget(Struct, frozen=True):
-    """The driver that dumps the `old` server into the `new` one. Writing the marker promotes the copy."""
+class _ManualUpgrade(Struct, frozen=True):
+    """The driver that loads directly into the new directory. Writing the marker promotes the copy."""
 
     root: RootDir
-    owner: MeshOwner
-    old: _DeclaredServer
-    new: _DeclaredServer
+    servers: IsolatedServers
     progress: Callable[[str], None]
 
     def observe(self, size: int) -> None:
-        _check_free_space(self.root, self.old, self.new)
+        check_free_space(self.root, self.servers.old, self.servers.new)
 
     def inbox(self) -> Path:
-        return Path(self.root.shown(self.new.location))
+        return Path(self.root.shown(self.servers.new.location))
 
     def stage(self, *, final: bool) -> None:
-        if final:
-            self._migrate()
-        else:
-            self._start_and_check()
+        unit = f"{self.servers.service.container}.service"
+        for each in self._migrate(unit) if final else self._start_and_check(unit):
+            self.progress(f"not migrated: {each}")
 
     def promote(self) -> None:
-        self.root.write(
-            f"{self.new.location}/{MARKER}", self.root.read(f"{self.old.location}/{MARKER}"), 0o444
-        )
+        marker = self.root.read(f"{self.servers.old.location}/{MARKER}")
+        self.root.write(f"{self.servers.new.location}/{MARKER}", marker, 0o444)
 
     def discard(self) -> None:
         try:
@@ -335,107 +268,22 @@ class _ClusterTarget(Struct, frozen=True):
             _undo_upgrade(self.root)
             raise
 
-    def _start_and_check(self) -> None:
-        """Start the new server, and check that it can load the old server's data."""
-        root, owner, old, new, progress = self.root, self.owner, self.old, self.new, self.progress
-        name = owner.unit(old.filled.id, old.container)
-        unit = f"{name}.service"
-        ran = unit_state(unit)
-        undo = _Undo(new.location, () if ran in ("inactive", "failed") else (unit,))
-        root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
-        progress(f"starting the new server in isolation on {root.shown(new.location)}")
-        _make_directories(root, old, new)
-        target = _start_isolated(root, owner, new, f"{name}.upgrade", OLD_SOCKETS)
-        target.wait_for_port()
-        source = ClusterServer(root, name, old.cluster)
+    def _start_and_check(self, unit: str) -> list[str]:
+        servers, ran = self.servers, unit_state(unit)
+        undo = _Undo(servers.new.location, () if ran in ("inactive", "failed") else (unit,))
+        self.root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
+        self.progress(f"starting the new server in isolation on {self.inbox()}")
+        servers.start_new()
         if ran == "active":
-            check_dump(source, target)
-            source.run_script("sql -c CHECKPOINT")  # otherwise stopping may exceed the unit's timeout
-        for each in (*settings_left_behind(source, target), *_paths_outside_cluster(root, old)):
-            progress(f"not migrated: {each}")
+            check_dump(servers.service, servers.target)
+            servers.service.checkpoint()
+        return servers.files_left_behind()
 
-    def _migrate(self) -> None:
-        """Stop the old service, and dump it into the new server."""
-        root, owner, old, new, progress = self.root, self.owner, self.old, self.new, self.progress
-        name = owner.unit(old.filled.id, old.container)
-        unit = f"{name}.service"
-        source = ClusterServer(root, name, old.cluster)
-        target = ClusterServer(root, f"{name}.upgrade", new.cluster)
-        progress("stopping the old server and restarting it in isolation")
-        manual_changes.record_own_stop(root, unit)
+    def _migrate(self, unit: str) -> list[str]:
+        self.progress("stopping the old server and restarting it in isolation")
+        manual_changes.record_own_stop(self.root, unit)
         stop_container(unit)
-        if source.read_pid_file():
-            raise UpgradeError(
-                f"a server is still running on {root.shown(old.cluster)} or was killed; start the old "
-                "server and stop it cleanly first"
-            )
-        podman("rm", "--ignore", name)  # left by a power failure; a running container is not removed
-        source = _start_isolated(root, owner, old, name, SOCKETS)
-        check_dump(source, target)
-        for each in load_dump(source, target):
-            progress(each)
-        progress("stopping both servers")
-        target.stop()
-        if run("sync", "--file-system", root.shown(new.cluster), limit=NO_LIMIT).returncode:
-            raise UpgradeError(f"{root.shown(new.cluster)} could not be flushed to disk")
-        source.stop()
+        omitted = self.servers.migrate(self.progress)
         if unit_state(unit) not in ("inactive", "failed"):
             raise UpgradeError(f"{unit} was started during the upgrade")
-
-
-def _make_directories(root: RootDir, old: _DeclaredServer, new: _DeclaredServer) -> None:
-    """Create the upgrade's target directory, and other new directories that await no moved data."""
-    previous = {each.location for each in old.filled.directories.values()}
-    for each in new.filled.directories.values():
-        if each.location == new.location or not (each.location in previous or each.moving):
-            for location in (each.location, *(f"{each.location}/{sub}" for sub in each.subs)):
-                if each.owner is None or each.mode is None:
-                    owner, mode = ownership_from_images(new.filled, location)
-                else:
-                    owner, mode = each.owner, each.mode
-                root.make_directory(location, mode, owner)
-
-
-def _paths_outside_cluster(root: RootDir, old: _DeclaredServer) -> list[str]:
-    """Return the paths in the old directory that are outside the cluster."""
-    names = set() if old.cluster == old.location else set(root.entries(old.location)) - {MARKER, "lost+found"}
-    paths = (f"{old.location}/{each}" for each in sorted(names))
-    return [root.shown(each) for each in paths if not is_at_or_below(old.cluster, each)]
-
-
-def _start_isolated(
-    root: RootDir, owner: MeshOwner, server: _DeclaredServer, name: str, sockets: str
-) -> ClusterServer:
-    """Start a server without a network, with copies of its files and the shared sockets at `sockets`."""
-    container = server.filled.containers[server.container]
-    # Other containers may share the server's declared socket folder.
-    own = (SOCKETS, SOCKETS.removeprefix("/var"))
-    mounts = {path: each for path, each in container.spec.mounts.items() if path not in own}
-    tmpfs = {path: size for path, size in container.spec.plain.get("tmpfs", {}).items() if path != sockets}
-    spec = replace(container.spec, mounts=mounts, plain={**container.spec.plain, "tmpfs": tmpfs})
-    container = replace(container, spec=spec)
-    files = container_files(replace(server.filled, id=_TEMPORARY_ID, containers={name: container}, jobs={}))
-    files[hosts_path(_TEMPORARY_ID, name)] = text_file("127.0.0.1 localhost\n", name)
-    placed = Placement()
-    place_files(root, files, AppliedAssignment(APPLIED), placed, booted=True)
-    for path, why in placed.failed.items():
-        raise UpgradeError(f"{path} {why}")
-    root.make_directory(SECRETS, 0o700)
-    root.make_directory(_SHARED_SOCKETS, 0o777)
-    made = build_run_options(
-        _TEMPORARY_ID, name, container, (), lambda at: volume_name(owner, server.filled.id, at)
-    )
-    options = (
-        *(each for each in made.options if not each[0].startswith(_OMITTED_OPTIONS)),
-        *(("name", name), ("label", _LABEL), ("label", f"gitmesh.mesh={owner.mesh}")),
-        *(
-            ("network", "none"),
-            ("volume", f"{root.shown(_SHARED_SOCKETS)}:{sockets}"),
-            ("no-healthcheck", "true"),
-        ),
-        *(("stop-signal", "SIGINT"), ("stop-timeout", "80"), ("log-driver", "k8s-file")),
-    )
-    flags = (f"--{key}={value}" for key, value in options)
-    started = podman("run", "--detach", *flags, made.image, *made.command)
-    # Use the id, because the name returns to the service if someone starts it.
-    return ClusterServer(root, started.strip(), server.cluster)
+        return omitted

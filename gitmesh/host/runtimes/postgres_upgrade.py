@@ -1,11 +1,11 @@
-"""Copies a PostgreSQL cluster between two containers through a dump (G8), for `host.pull.upgrade`."""
+"""Copies a PostgreSQL cluster between two containers through a dump (G8)."""
 
 from __future__ import annotations
 
 import json
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
@@ -42,13 +42,13 @@ END"""
 # Skip the superuser's CREATE ROLE, but only the first match: later matches are table rows. With QUIET=off,
 # psql prints each database that it enters. The `postgres` database is dumped separately, because pg_dumpall
 # omits its owner, privileges and settings.
-_DUMP_AND_LOAD = f"""\
+_DUMP_AND_LOAD = """\
 made=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
-pg_dumpall -w -h {OLD_SOCKETS} -p "$1" --exclude-database=postgres | {{
+pg_dumpall -w -h "$1" -p "$2" --exclude-database=postgres | {
     while IFS= read -r line && [[ $line != "$made" ]]; do printf '%s\\n' "$line"; done
     cat
-}} | sql -o /dev/null -v QUIET=off >&2
-pg_dump -w -h {OLD_SOCKETS} -p "$1" --create postgres | sql -o /dev/null -v QUIET=off >&2"""
+} | sql -o /dev/null -v QUIET=off >&2
+pg_dump -w -h "$1" -p "$2" --create postgres | sql -o /dev/null -v QUIET=off >&2"""
 _DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2"
 """A query for all databases except those whose DROP was interrupted."""
 _TABLES = """\
@@ -130,6 +130,10 @@ class ClusterServer(Struct, frozen=True):
         for database in sorted(self.query_names(_DATABASES)):
             self.run_script("sql -c ANALYZE", database=database)
 
+    def checkpoint(self) -> None:
+        """Write dirty pages now, so that a later stop does not exceed the unit's timeout."""
+        self.run_script("sql -c CHECKPOINT")
+
     def stop(self) -> None:
         """Stop the server, and wait until it has written all data."""
         podman("stop", f"--time={NO_LIMIT}", self.container, limit=NO_LIMIT)
@@ -165,24 +169,29 @@ def check_dump(old: ClusterServer, new: ClusterServer) -> None:
             )
 
 
-def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
-    """Replace the content of `new` with a dump of `old`, yielding a progress message for each step.
+def pipe_dump(new: ClusterServer, host: str, port: str) -> None:
+    """Replace the content of `new` with that of the server at `host`, using the new version's programs."""
+    new.run_script(_CLEAR_CLUSTER, database="template1")
+    new.run_script(_DUMP_AND_LOAD, host, port, database="template1")
+
+
+def load_dump(old: ClusterServer, new: ClusterServer, progress: Callable[[str], None]) -> list[str]:
+    """Replace the content of `new` with a dump of `old`, and return what a dump cannot contain.
 
     `old` must have no other clients. Raises `ContainerError` at the first error.
     """
     databases = sorted(old.query_names(_DATABASES))
-    yield f"dumping and loading the roles and {len(databases)} databases"
-    new.run_script(_CLEAR_CLUSTER, database="template1")
-    new.run_script(_DUMP_AND_LOAD, old.wait_for_port(), database="template1")
-    yield from (f"not migrated: {each}" for each in sorted(old.query_names(_UNDUMPED)))
-    yield "comparing the tables"
+    progress(f"dumping and loading the roles and {len(databases)} databases")
+    pipe_dump(new, OLD_SOCKETS, old.wait_for_port())
+    progress("comparing the tables")
     if missing := set(databases) - new.query_names(_DATABASES):
         raise ContainerError(f"the database {_format_names(missing)} was not migrated")
     for database in databases:
         if missing := old.query_names(_TABLES, database) - new.query_names(_TABLES, database):
             raise ContainerError(f"the table {_format_names(missing)} of {database} was not migrated")
-    yield "analysing the tables"
+    progress("analysing the tables")
     new.analyse()
+    return sorted(old.query_names(_UNDUMPED))
 
 
 def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str]:

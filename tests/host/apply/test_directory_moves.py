@@ -23,6 +23,7 @@ from gitmesh.core.model.declaration import (
     MountSpec,
 )
 from gitmesh.core.model.record import Arrival, DataOrigin
+from gitmesh.host.data.drivers import cluster_servers
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.markers import MARKER, folder_of, marker_blob
 from gitmesh.host.node.programs import run
@@ -91,9 +92,9 @@ def test_upgrade_requires_postgres_with_mounted_pgdata(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def refusal(**variables: str) -> str:
-        monkeypatch.setattr(upgrade, "image_environment", lambda image: variables)
+        monkeypatch.setattr(cluster_servers, "image_environment", lambda image: variables)
         with pytest.raises(upgrade.UpgradeError) as refused:
-            upgrade._find_server(filled, "/srv/app")
+            upgrade.find_server(filled, "/srv/app")
         return str(refused.value)
 
     server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
@@ -108,25 +109,26 @@ def test_upgrade_refuses_a_downgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     waiting = upgrading().assignments[APP].directories
     spec = AssignmentSpec("app_athens", directories=waiting, containers={"db": server})
     declared = replace(NEWER, assignments={APP: spec})
+    monkeypatch.setattr(cluster_servers, "image_environment", lambda image: {"PG_MAJOR": "15"})
     monkeypatch.setattr(upgrade, "image_environment", lambda image: {"PG_MAJOR": "15"})
     with pytest.raises(upgrade.UpgradeError, match="from version 17 to 15"):
         upgrade._check_not_downgrade(
-            upgrade._find_server(fill(declared, Values()).assignments[APP], "/srv/app"), "data"
+            upgrade.find_server(fill(declared, Values()).assignments[APP], "/srv/app"), "data"
         )
 
 
 def test_upgrade_ignores_data_from_an_earlier_upgrade(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def version(place: DirectorySpec) -> upgrade._DeclaredServer:
+    def version(place: DirectorySpec) -> upgrade.DeclaredServer:
         server = ContainerSpec("postgres", mounts={"/var/lib/postgresql/data": MountSpec(place.location)})
         declared = with_assignment(NEWER, APP, directories={"data": place}, containers={"db": server})
-        return upgrade._find_server(fill(declared, Values()).assignments[APP], place.location)
+        return upgrade.find_server(fill(declared, Values()).assignments[APP], place.location)
 
     assert machine.pull() == ""
     (machine.data / "PG_VERSION").write_text("15")
     assert machine.pull() == "" and "still running" in machine.pull(upgrading())
-    monkeypatch.setattr(upgrade, "image_environment", lambda image: {"PG_MAJOR": "18"})
+    monkeypatch.setattr(cluster_servers, "image_environment", lambda image: {"PG_MAJOR": "18"})
     lasted = [version(DirectorySpec(f"/{DATA}", "0:0", "0750")).filled]
     new = DirectorySpec("/srv/app", "0:0", "0750", earlier="17", left=f"/{DATA}")
     assert upgrade._find_old_server(machine.root, lasted, version(new), "data").location == f"/{DATA}"

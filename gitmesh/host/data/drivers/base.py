@@ -9,7 +9,7 @@ from what is on disk. Methods raise `TransferError`, `ContainerError` or OSError
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, TypeVar
 
@@ -18,6 +18,7 @@ from msgspec import Struct
 from gitmesh.core.model.transfer import Part, Transfer
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.journal import load_state, save_state
+from gitmesh.host.data.remarks import save_remarks
 
 DUMP = "dump"
 """The name of a database's dump in an exported folder."""
@@ -31,6 +32,10 @@ class TransferError(Exception):
     def __init__(self, why: str, command: str | None = None) -> None:
         super().__init__(why)
         self.command = command
+
+
+class RehearsalError(TransferError):
+    """A trial load failed. The attempt aborts, because repeating it is costly and needs a new export."""
 
 
 class NotYetError(Exception):
@@ -49,6 +54,11 @@ class PartContext(Struct, frozen=True, kw_only=True):
     scratch: Path
     started: int
     doing: Callable[[str], None]
+
+    def remark(self, remarks: Iterable[str]) -> None:
+        """Save warnings about what the promoted copy lacks, for status."""
+        named = tuple(f"{self.transfer.assignment}.{self.part.name}: {each}" for each in remarks)
+        save_remarks(self.root, self.transfer.id, self.part.name, named)
 
     def save(self, state: object) -> None:
         """Store the target driver's state durably, for its later steps."""

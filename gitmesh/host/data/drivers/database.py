@@ -8,6 +8,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import IO
@@ -16,7 +17,10 @@ from msgspec import Struct
 
 from gitmesh.core.data.copy_commands import DatabaseServer, server_of
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.core.model.transfer import Endpoint
+from gitmesh.fsops import RootDir, write_stream
 from gitmesh.host.data.drivers.base import PartContext, TransferError
+from gitmesh.host.node.data_lock import is_fenced
 
 STAGING_SUFFIX = "_being_brought_over"
 """The suffix of the database into which a dump is loaded first. It is longer than any identity."""
@@ -25,6 +29,10 @@ _DEFAULT_DATA_PATHS = ("/var/lib/postgresql", "/var/lib/mysql")
 
 class RestoreError(TransferError):
     """A dump could not be read or loaded."""
+
+
+class StagingLostError(RestoreError):
+    """The staged copy disappeared before it was promoted."""
 
 
 class Database(Struct, frozen=True, kw_only=True):
@@ -39,6 +47,12 @@ class Database(Struct, frozen=True, kw_only=True):
     server: DatabaseServer
     neighbours: frozenset[str]
     folder: str | None
+    provider_identity: str = ""
+
+    def check_not_fenced(self, root: RootDir) -> None:
+        """During an upgrade, the container's name belongs to a temporary server whose writes are lost."""
+        if self.provider_identity and is_fenced(root.path, self.provider_identity):
+            raise RestoreError(f"{self.provider} is stopped while its own data is transferred")
 
 
 def databases_of(declaration: Declaration) -> Iterator[Database]:
@@ -52,8 +66,32 @@ def databases_of(declaration: Declaration) -> Iterator[Database]:
             for each in provision.consumers:
                 others = frozenset(one.as_ for one in provision.consumers if one is not each)
                 yield Database(
-                    to=each.to, name=each.as_, provider=id_, server=server, neighbours=others, folder=folder
+                    to=each.to,
+                    name=each.as_,
+                    provider=id_,
+                    server=server,
+                    neighbours=others,
+                    folder=folder,
+                    provider_identity=spec.as_,
                 )
+
+
+def database_at(declaration: Declaration, end: Endpoint, to: str) -> Database:
+    """Return a transfer's database, whose provider may no longer list the consumer `to`."""
+    spec = declaration.assignments.get(end.provider, AssignmentSpec(""))
+    for contract, provision in spec.provides.items():
+        if server := server_of(declaration.name, declaration.assignments, end.provider, contract):
+            others = frozenset(each.as_ for each in provision.consumers) - {end.location}
+            return Database(
+                to=to,
+                name=end.location,
+                provider=end.provider,
+                server=server,
+                neighbours=others,
+                folder=_data_directory(spec),
+                provider_identity=spec.as_,
+            )
+    raise TransferError(f"{end.provider} is not a database server on this node; assign it again")
 
 
 def _data_directory(spec: AssignmentSpec) -> str | None:
@@ -158,6 +196,18 @@ def run_in_container(server: DatabaseServer, *words: str, feed: Iterable[bytes] 
                 process.stdin.writelines(feed)
         output.seek(0)
         return output.read()
+
+
+def write_dump(server: DatabaseServer, command: Iterable[str], file: Path, trailer: bytes) -> None:
+    """Stream a dump program's output into `file`. Raises `RestoreError` unless it ends with `trailer`."""
+    with _container_process(server, command, subprocess.PIPE) as process:
+        assert process.stdin is not None and process.stdout is not None
+        with process.stdin, process.stdout:
+            write_stream(file, iter(partial(process.stdout.read, 1 << 20), b""))
+    with file.open("rb") as dump:
+        dump.seek(max(0, file.stat().st_size - 512))
+        if b"\n" + trailer not in dump.read():
+            raise RestoreError("the dump program was interrupted")
 
 
 @contextmanager

@@ -9,25 +9,14 @@ from typing import IO
 
 from msgspec import Struct
 
+from gitmesh.core.model.transfer import Storage
 from gitmesh.fsops import exclusive_lock, make_directory
-from gitmesh.host.data.drivers import mariadb, postgres
 from gitmesh.host.data.drivers.backup_file import open_backup
-from gitmesh.host.data.drivers.base import DUMP, PartContext
-from gitmesh.host.data.drivers.database import Database, Restore, Restored, RestoreError
+from gitmesh.host.data.drivers.base import DUMP, NotYetError, PartContext, RehearsalError
+from gitmesh.host.data.drivers.database import Database, Restore, Restored, RestoreError, StagingLostError
+from gitmesh.host.data.drivers.engines import ENGINES, DatabaseEngine
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.home import HOME
-
-
-class _Loader(Struct, frozen=True):
-    stage: Callable[[Restore, bytes, IO[bytes]], None]
-    promote: Callable[[Restore], Restored]
-    discard: Callable[[Restore], None]
-
-
-_LOADERS = {
-    "postgres": _Loader(postgres.stage_dump, postgres.promote_dump, postgres.discard_dump),
-    "mariadb": _Loader(mariadb.stage_dump, mariadb.promote_dump, mariadb.discard_dump),
-}
 
 
 class DatabaseTarget(Struct, frozen=True):
@@ -43,15 +32,17 @@ class DatabaseTarget(Struct, frozen=True):
     on_restored: Callable[[Restored], None] | None = None
 
     @property
-    def _loader(self) -> _Loader:
-        return _LOADERS[self.database.server.adapter]
+    def _engine(self) -> DatabaseEngine:
+        return ENGINES[self.database.server.adapter]
 
     @property
     def _data_folder(self) -> Path:
         return Path(self.context.root.shown(self.database.folder or HOME))
 
     def observe(self, size: int) -> None:
-        """Accept any size, because the disk is watched during the load."""
+        """Wait for the consumer's login. Any size is accepted, because the disk is watched during a load."""
+        if self.file is None and not self._engine.has_login(self.database):
+            raise NotYetError(f"waiting for {self.database.provider} to create the login")
 
     def inbox(self) -> Path:
         make_directory(folder := self.context.scratch / "inbox", 0o700)
@@ -59,26 +50,46 @@ class DatabaseTarget(Struct, frozen=True):
 
     def stage(self, *, final: bool) -> None:
         if final:
-            with nullcontext(self.file) if self.file else (self.inbox() / DUMP).open("rb") as file:
-                head, dump = open_backup(
-                    file, lambda read: self.context.doing(f"read {read // 10**6:,} MB of the dump")
-                )
-                with self._watched() as restore:
-                    self._loader.stage(restore, head, dump)
-                    restore.end_watch()
+            self._load()
+            return
+        try:
+            self._load()
+        except RestoreError as error:
+            why = f"the trial load into {self.database.provider} failed: {error}"
+            raise RehearsalError(why, error.command) from None
+        self.discard()
 
     def promote(self) -> str | None:
-        with self._watched() as restore:
-            restored = self._loader.promote(restore)
+        try:
+            with self._watched() as restore:
+                restored = self._engine.promote_dump(restore)
+        except StagingLostError:
+            if self.file is None:
+                self._load()  # the transfer is committed, so prepare its next try
+            raise
         if self.on_restored:
             self.on_restored(restored)
+        elif self.context.part.source.is_live:
+            self.context.remark(restored.remarks)
         return restored.kept
 
     def discard(self) -> None:
-        self._loader.discard(self._request(lambda: None))
+        # Without a dump nothing was staged, and a server that never started must not block a cancellation.
+        if self.context.part.source.kind is Storage.FILE or (self.context.scratch / "inbox" / DUMP).exists():
+            self._engine.discard_dump(self._request(lambda: None))
+
+    def _load(self) -> None:
+        with nullcontext(self.file) if self.file else (self.inbox() / DUMP).open("rb") as file:
+            head, dump = open_backup(
+                file, lambda read: self.context.doing(f"read {read // 10**6:,} MB of the dump")
+            )
+            with self._watched() as restore:
+                self._engine.stage_dump(restore, head, dump)
+                restore.end_watch()
 
     @contextmanager
     def _watched(self) -> Iterator[Restore]:
+        self.database.check_not_fenced(self.context.root)
         try:
             with watch_restore(self._data_folder, disk_alone=self.file is None) as end_watch:
                 yield self._request(end_watch)

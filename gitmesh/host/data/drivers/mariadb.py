@@ -1,6 +1,6 @@
-"""Restores a dump into MariaDB, which can neither rename a database nor create one in a transaction.
+"""Dumps and restores MariaDB databases, which can be neither renamed nor created in a transaction.
 
-The dump is therefore read completely first, and an existing database is dropped only after a trial load. Its
+A dump is therefore read completely first, and an existing database is dropped only after a trial load. Its
 contents are saved as a dump in the directory of an empty database, so that a purge deletes them too.
 """
 
@@ -24,13 +24,16 @@ from gitmesh.core.model.transfer import Storage
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
+    Database,
     Restore,
     Restored,
     RestoreError,
+    StagingLostError,
     missing_object_warnings,
     missing_table_warnings,
     run_in_container,
     run_sql,
+    write_dump,
 )
 from gitmesh.host.data.drivers.mariadb_dump import MariadbDump, rewrite_for_trial
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
@@ -38,6 +41,12 @@ from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
     "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
+)
+_FLOAT_COLUMNS = """SELECT HEX(table_name), HEX(column_name) FROM information_schema.columns
+WHERE table_schema = '{0}' AND data_type = 'float' AND numeric_scale IS NULL AND is_generated = 'NEVER'
+AND table_name NOT IN (SELECT table_name FROM information_schema.views WHERE table_schema = '{0}')"""
+_ROUNDED_ROW = (
+    "SELECT 1 FROM `{database}`.`{table}` WHERE `{column}` <> CAST(CAST(`{column}` AS CHAR) AS FLOAT) LIMIT 1"
 )
 _SESSION_SETTINGS = (
     "autocommit = 1, completion_type = 0, max_statement_time = 0, sql_safe_updates = 0, "
@@ -61,6 +70,51 @@ class _StagedDump(Struct, frozen=True):
     result: Restored
     options: str
     growth: int = 0
+    saving: str = ""
+    """The backup that is being written. Until it is complete, the database is unchanged."""
+    is_loading: bool = False
+    logins: tuple[str, ...] = ()
+    """The consumer's logins that a killed run may have left locked."""
+
+
+def database_size(database: Database) -> int | None:
+    """Return the database's size in bytes, or None if it is missing or partly loaded."""
+    server, name = database.server, database.name
+    return _database_bytes(server, name) if _is_complete(server, name) else None
+
+
+def has_login(database: Database) -> bool:
+    return f"{database.name}_a" in _query(database.server, "SELECT user FROM mysql.user WHERE host = '%'")
+
+
+def export_dump(database: Database, file: Path, *, final: bool) -> None:
+    """Dump the database. A rehearsal takes no table locks, which would block the running application."""
+    server, name = database.server, database.name
+    _check_no_row_limit(server, name)
+    _check_floats_survive(server, name)
+    options = shlex.split(WHOLE_MARIADB) + ([] if final else ["--single-transaction"])
+    command = (*_admin_command(server, "mariadb-dump"), *options, "--databases", name)
+    write_dump(server, command, file, b"-- Dump completed")
+
+
+def _check_no_row_limit(server: DatabaseServer, name: str) -> None:
+    if _query(server, "SELECT @@GLOBAL.sql_select_limit <> ~0") == ["1"]:
+        raise RestoreError(
+            f"cannot back up the current contents of {name}: the server's row limit may silently "
+            "truncate a dump\n"
+            "remove the limit with: SET GLOBAL sql_select_limit = DEFAULT"
+        )
+
+
+def _check_floats_survive(server: DatabaseServer, name: str) -> None:
+    """Raise `RestoreError` if a FLOAT value has more than the six digits that a dump keeps."""
+    for row in _query(server, _FLOAT_COLUMNS.format(name)):
+        table, column = (bytes.fromhex(each).decode().replace("`", "``") for each in row.split())
+        if _query(server, _ROUNDED_ROW.format(database=name, table=table, column=column)):
+            raise RestoreError(
+                f"a dump would round values in the FLOAT column {table}.{column}\n"
+                "change the column to DOUBLE, or copy the database manually with --moved"
+            )
 
 
 def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
@@ -79,14 +133,11 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
             f"cannot store a temporary copy of the dump in {restore.scratch}: {error.strerror}"
         ) from None
     options = dump.options or f"COLLATE {_choose_collation(server, name, dump)}"
-    remarks, growth, trial, exists = dump.remarks(), 0, name + STAGING_SUFFIX, _is_complete(server, name)
+    growth, trial, exists = 0, name + STAGING_SUFFIX, _is_complete(server, name)
+    # A live source has the same name, and has checked that no value is rounded.
+    remarks = () if restore.context.part.source.is_live else dump.remarks()
     if exists:
-        if _query(server, "SELECT @@GLOBAL.sql_select_limit <> ~0") == ["1"]:
-            raise RestoreError(
-                f"cannot back up the current contents of {name}: the server's row limit may silently "
-                "truncate a dump\n"
-                "remove the limit with: SET GLOBAL sql_select_limit = DEFAULT"
-            )
+        _check_no_row_limit(server, name)
         remarks = (*missing_table_warnings(_list_tables(server, name), dump.tables), *remarks)
     # Only a command with nothing to replace can afford a load that fails after the commit.
     if exists or restore.context.part.source.kind is not Storage.FILE:
@@ -108,18 +159,28 @@ def promote_dump(restore: Restore) -> Restored:
     Raises `RestoreError`. The database is then unchanged unless the error is a `DroppedError`.
     """
     database, staged = restore.database, restore.context.load(_StagedDump)
-    with _spool_path(restore).open("rb") as contents, _lock_out_consumer(restore):
-        if not _is_complete(database.server, database.name):
+    if not _spool_path(restore).exists():
+        raise StagingLostError(f"the staged dump {_spool_path(restore)} has been deleted")
+    if not staged.logins:
+        staged = replace(staged, logins=_unlocked_logins(database))
+        restore.context.save(staged)
+    with _spool_path(restore).open("rb") as contents, _lock_out_consumer(restore, staged.logins):
+        if staged.saving:
+            _query(database.server, f"DROP DATABASE IF EXISTS `{staged.saving}`")
+        # Only a command leaves the consumer running, so that it may have written since a killed load.
+        is_own_load = staged.is_loading and restore.context.part.source.kind is not Storage.FILE
+        if is_own_load or not _is_complete(database.server, database.name):
+            restore.context.save(replace(staged, is_loading=True))
             _load_database(restore, database.name, staged.options, contents)
             return staged.result
         restore.end_watch()
-        # After a kill the consumer may have written again, so a resumed run makes another backup.
         backup_name = restore.backup_name(_query(database.server, "SHOW DATABASES"))
+        restore.context.save(replace(staged, saving=backup_name))
         file = shlex.quote(_back_up_database(restore, backup_name, staged.growth))
         rollback = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
         if staged.result.kept is None:
             staged = replace(staged, result=replace(staged.result, kept=backup_name, way_back=rollback))
-            restore.context.save(staged)
+        restore.context.save(replace(staged, saving="", is_loading=True))
         try:
             # On a full disk the server waits for space, which blocks all its consumers.
             with watch_restore(restore.scratch, disk_alone=True) as end_watch:
@@ -207,15 +268,20 @@ def _back_up_database(restore: Restore, backup_name: str, growth: int) -> str:
     return file
 
 
+def _unlocked_logins(database: Database) -> tuple[str, ...]:
+    own = (f"{database.name}_a", f"{database.name}_b")
+    return tuple(each for each in _query(database.server, _UNLOCKED) if each in own)
+
+
 @contextmanager
-def _lock_out_consumer(restore: Restore) -> Iterator[None]:
+def _lock_out_consumer(restore: Restore, known: tuple[str, ...]) -> Iterator[None]:
     """Lock the consumer's logins, so that it loses no writes and reads no partial data.
 
     Pulls are blocked because they unlock logins, which also recovers from a killed restore.
     """
-    server, name = restore.database.server, restore.database.name
+    server = restore.database.server
     with restore.without_pulls():
-        logins = {f"{name}_a", f"{name}_b"}.intersection(_query(server, _UNLOCKED))
+        logins = _unlocked_logins(restore.database) or known
         try:
             _query(server, *(f"ALTER USER {each} ACCOUNT LOCK; KILL USER {each}" for each in logins))
             yield

@@ -1,4 +1,4 @@
-"""Restores a PostgreSQL dump into a staging database, then renames that to the consumer's database."""
+"""Dumps a PostgreSQL database, and restores one through a staging database that is renamed into place."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ import uuid
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from itertools import chain
+from pathlib import Path
 from typing import IO
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.copy_commands import DatabaseServer
@@ -18,14 +20,17 @@ from gitmesh.host.adapters.postgres_ownership import MISOWNED_OBJECTS, alter_own
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
+    Database,
     Restore,
     Restored,
     RestoreError,
+    StagingLostError,
     filter_in_container,
     missing_object_warnings,
     missing_table_warnings,
     run_in_container,
     run_sql,
+    write_dump,
 )
 from gitmesh.host.data.drivers.postgres_dump import NO_EXTENSIONS, PostgresDump
 
@@ -40,7 +45,32 @@ _DEFAULT_SETTINGS_WARNING = (
     "could not be read from the dump or the previous database; psql's `\\l` and `\\drds` show those of the "
     "kept database"
 )
+_SIZE = "SELECT pg_database_size(oid) FROM pg_database WHERE datname = '{}'"
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
+
+
+class _StagedDatabase(Struct, frozen=True):
+    """The result of a load, and whether it `replaces` an existing database."""
+
+    result: Restored
+    replaces: bool
+
+
+def database_size(database: Database) -> int | None:
+    """Return the database's size in bytes, or None if it does not exist."""
+    found = _query(database.server, "postgres", _SIZE.format(database.name))
+    return int(found[0]) if found else None
+
+
+def has_login(database: Database) -> bool:
+    return database.name in _query(database.server, "postgres", _ROLES)
+
+
+def export_dump(database: Database, file: Path, *, final: bool) -> None:
+    """Dump a snapshot. Names are quoted, because the target may reserve more words than the source."""
+    options = ("--create", "--no-tablespaces", "--quote-all-identifiers", "--no-password")
+    command = ("pg_dump", f"--username={database.server.login}", *options, database.name)
+    write_dump(database.server, command, file, b"-- PostgreSQL database dump complete")
 
 
 def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
@@ -75,15 +105,21 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
     # A synchronous commit also flushes the load's asynchronous ones.
     flush = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" ALLOW_CONNECTIONS true'
     databases = _query(server, "postgres", "SET synchronous_commit = local", flush, _DATABASES)
-    restore.context.save(Restored(len(new_tables), remarks, restore.backup_name(databases)))
+    result = Restored(len(new_tables), remarks, restore.backup_name(databases))
+    restore.context.save(_StagedDatabase(result, replaces=name in databases))
 
 
 def promote_dump(restore: Restore) -> Restored:
     """Rename the staging database into place, unless a killed run already did. Raises `RestoreError`."""
-    server, staged = restore.database.server, restore.context.load(Restored)
+    state = restore.context.load(_StagedDatabase)
+    server, name, staged = restore.database.server, restore.database.name, state.result
     with restore.without_pulls():
         restore.end_watch()
-        _promote_staging_database(restore, str(staged.kept))
+        databases = _query(server, "postgres", _DATABASES)
+        if name + STAGING_SUFFIX in databases:
+            _promote_staging_database(restore, str(staged.kept), databases)
+        elif (staged.kept if state.replaces else name) not in databases:
+            raise StagingLostError(f"the staging database {name}{STAGING_SUFFIX} has been dropped")
     if staged.kept not in _query(server, "postgres", _DATABASES):
         return replace(staged, kept=None)
     again = f"podman exec {server.container} pg_dump --username={server.login} --create {staged.kept}"
@@ -190,15 +226,12 @@ def _restrict_command(server: DatabaseServer) -> Iterator[bytes]:
         yield line
 
 
-def _promote_staging_database(restore: Restore, backup_name: str) -> None:
+def _promote_staging_database(restore: Restore, backup_name: str, databases: Collection[str]) -> None:
     """Rename the staging database into place, and any existing database to `backup_name`.
 
     Only a superuser can connect to the replaced database.
     """
     server, name = restore.database.server, restore.database.name
-    databases = _query(server, "postgres", _DATABASES)
-    if name + STAGING_SUFFIX not in databases:
-        return
     rename_new = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" RENAME TO "{name}"'
     if name not in databases:
         _query(server, "postgres", rename_new)

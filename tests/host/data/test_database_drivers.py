@@ -1,0 +1,282 @@
+"""Transfer a database between two real servers. Every test runs for PostgreSQL and for MariaDB.
+
+The servers run without containers, so a script stands in for `podman exec`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import shutil
+import subprocess
+from contextlib import contextmanager, suppress
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.core.data.handover import Enter, next_step
+from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
+from gitmesh.core.model.transfer import TransferPhase as Phase
+from gitmesh.host.adapters.base import ResourceGoneError
+from gitmesh.host.data.drivers import database, mariadb, postgres
+from gitmesh.host.data.drivers.base import NotYetError, RehearsalError, TransferError
+from gitmesh.host.data.drivers.database_source import DatabaseSource
+from gitmesh.host.data.drivers.database_target import DatabaseTarget
+from gitmesh.host.data.executor import Executor
+from gitmesh.host.data.journal import TransferJournal, begin_journal, load_journals
+from tests.host.restore.test_database_copy import SERVERS, consumer, credential, two_servers
+from tests.host.sample_declaration import DECLARATION
+from tests.real import require
+
+pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+OLD, NEW, NOW, KILLED = "sparta", "delphi", 1_800_000_000, 9
+
+
+@pytest.fixture(scope="module", params=SERVERS)
+def servers(request):
+    who = consumer()
+    with two_servers(request.param, who, credential(who)) as pair, pytest.MonkeyPatch.context() as patch:
+        for name in ("PATH", "CONTAINERS"):
+            patch.setenv(name, pair.environment[name])
+        yield request.param, pair
+
+
+class ProviderChange:
+    """A new consumer with one row at the old server, and the transfer to the new server."""
+
+    def __init__(self, servers, root, *, occupied=False):
+        (self.kind, self.pair), self.root, self.who = servers, root, consumer()
+        self.adapter, self.name, self.login = SERVERS[self.kind][0], self.who.as_, credential(self.who)
+        self.adapter.ensure(self.pair.old, self.who, self.login)
+        with suppress(ResourceGoneError):
+            self.adapter.ensure(self.pair.new, replace(self.who, begins=occupied), self.login)
+        self.sql(OLD, "CREATE TABLE notes AS SELECT 1 AS n")
+        if occupied:
+            self.sql(NEW, "CREATE TABLE notes AS SELECT 4711 AS n")
+        part = Part("database", self.endpoint(OLD), self.endpoint(NEW))
+        self.transfer = Transfer(id=self.name, as_=self.name, assignment="app@athens", parts=(part,))
+        begin_journal(root, TransferJournal(transfer=self.transfer, started=NOW))
+        root.make_directory("data")
+
+    def endpoint(self, node):
+        return Endpoint(Storage.DATABASE, "athens", self.name, f"store@{node}")
+
+    def database(self, node):
+        declared = replace(DECLARATION, name="hellas", assignments=self.pair.specs)
+        found = database.database_at(declared, self.endpoint(node), self.who.to)
+        return replace(
+            found, folder="data", server=replace(found.server, container=f"hellas.store.db.{node}")
+        )
+
+    def executor(self):
+        return Executor(
+            root=self.root,
+            node="athens",
+            journal=load_journals(self.root)[self.name],
+            source=lambda context: DatabaseSource(context, self.database(OLD)),
+            target=lambda context: DatabaseTarget(context, self.database(NEW)),
+            doing=lambda _: None,
+        )
+
+    def run(self, until=Phase.DONE):
+        executor = self.executor()
+        while executor.journal.progress.phase is not until:
+            executor.enter(next_step(self.transfer, "athens", executor.journal.progress, {}, NOW), {}, NOW)
+        executor.settle()
+        return executor.journal.progress.kept.get("database")
+
+    def sql(self, node, statement):
+        backend = self.pair.old if node == OLD else self.pair.new
+        return SERVERS[self.kind][-1](backend, self.login.login, self.login.secret, statement)
+
+    def rows(self, node):
+        return [row[0] for row in self.sql(node, "SELECT n FROM notes ORDER BY n")]
+
+    def as_admin(self, statement):
+        server = self.database(NEW).server
+        return (
+            mariadb._query(server, statement)
+            if self.kind == "mariadb"
+            else postgres._query(server, "postgres", statement)
+        )
+
+    def databases(self):
+        names = self.as_admin(
+            "SHOW DATABASES" if self.kind == "mariadb" else "SELECT datname FROM pg_database"
+        )
+        return {each for each in names if f"{each}_".startswith(f"{self.name}_")}
+
+    def has_replaced_row(self, kept):
+        if self.kind == "mariadb":
+            return "(4711)" in (self.pair.server.folder / "data" / kept / "dump.BAK").read_text()
+        return postgres._query(self.database(NEW).server, kept, "TABLE public.notes") == ["4711"]
+
+    def check_abort_changes_nothing(self):
+        executor = self.executor()
+        executor.enter(Enter(Phase.ABORTED), {}, NOW)
+        executor.settle()
+        assert (self.rows(OLD), self.rows(NEW), self.databases()) == ([1], [4711], {self.name})
+
+
+@pytest.fixture
+def root(tmp_path):
+    with fsops.RootDir(tmp_path) as opened:
+        yield opened
+
+
+def test_writes_after_the_rehearsal_arrive_and_the_login_works(servers, root):
+    change = ProviderChange(servers, root)
+    change.run(until=Phase.READY)
+    assert not change.databases()
+    change.sql(OLD, "INSERT INTO notes VALUES (2)")
+    assert change.run() is None
+    change.adapter.confirm(change.pair.new, change.who, change.login)
+    change.sql(NEW, "INSERT INTO notes VALUES (3)")
+    assert (change.rows(OLD), change.rows(NEW)) == ([1, 2], [1, 2, 3])
+
+
+def test_database_at_the_target_is_kept_until_purged(servers, root):
+    change = ProviderChange(servers, root, occupied=True)
+    change.run(until=Phase.COMMITTED)
+    assert change.rows(NEW) == [4711]
+    kept = change.run()
+    assert change.has_replaced_row(kept)
+    change.adapter.purge(change.pair.new, replace(change.who, as_=kept))
+    assert (change.rows(NEW), change.databases()) == ([1], {change.name})
+
+
+def test_nothing_starts_without_the_login_or_the_source(servers, root):
+    change = ProviderChange(servers, root)
+    for backend, error in ((change.pair.new, NotYetError), (change.pair.old, TransferError)):
+        change.adapter.purge(backend, change.who)
+        with pytest.raises(error):
+            change.run(until=Phase.READY)
+
+
+@pytest.mark.parametrize(("after", "exit_code"), [(Phase.OFFERED, 1), (Phase.READY, 0)])
+def test_dump_that_dies_halfway_changes_nothing(servers, root, monkeypatch, after, exit_code):
+    """An interrupted `podman exec` exits with 0."""
+    change = ProviderChange(servers, root, occupied=True)
+    change.run(until=after)
+    for program in ("pg_dump", "mariadb-dump"):
+        script = f'#!/bin/sh\nPATH=${{PATH#*:}}\n{program} "$@" | sed "/data for/Iq"\nexit {exit_code}\n'
+        root.write(f"bin/{program}", script.encode(), 0o755)
+    monkeypatch.setenv("PATH", root.shown("bin"), prepend=":")
+    with pytest.raises(TransferError) as failure:
+        change.run()
+    assert isinstance(failure.value, RehearsalError) == (after is Phase.OFFERED)
+    change.check_abort_changes_nothing()
+
+
+@contextmanager
+def small_disk(path):
+    require(os.geteuid() == 0, "mounting a disk needs root")
+    path.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=12m", "tmpfs", path], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
+
+
+def add_bulk(change):
+    rows = "seq_1_to_20000" if change.kind == "mariadb" else "generate_series(1, 20000)"
+    change.sql(OLD, f"CREATE TABLE bulk AS SELECT repeat('x', 1000) AS filler FROM {rows}")
+
+
+def test_full_disk_under_the_dump_changes_nothing(servers, root):
+    change = ProviderChange(servers, root, occupied=True)
+    add_bulk(change)
+    with (
+        small_disk(root.path / f"var/lib/gitmesh/transfers/{change.name}/parts"),
+        pytest.raises(RehearsalError, match=r"full|No space"),
+    ):
+        change.run()
+    change.check_abort_changes_nothing()
+
+
+@pytest.mark.system
+def test_full_disk_under_the_target_changes_nothing(servers, root):
+    change = ProviderChange(servers, root, occupied=True)
+    change.run(until=Phase.READY)
+    add_bulk(change)
+    disk = root.path / "data" if change.kind == "mariadb" else change.pair.folder / "disk"
+    with small_disk(disk):
+        if change.kind == "postgres":
+            change.pair.folder.chmod(0o755)
+            shutil.chown(disk, "postgres")
+            change.as_admin(f"CREATE TABLESPACE small LOCATION '{disk}'")
+            change.as_admin("ALTER DATABASE template0 SET TABLESPACE small")
+        with pytest.raises(TransferError, match=r"fill the disk|No space"):
+            change.run()
+        change.check_abort_changes_nothing()
+        if change.kind == "postgres":
+            change.as_admin("ALTER DATABASE template0 SET TABLESPACE pg_default; DROP TABLESPACE small")
+
+
+@pytest.mark.system
+def test_lost_staging_is_loaded_again(servers, root):
+    change = ProviderChange(servers, root, occupied=True)
+    change.run(until=Phase.COMMITTED)
+    change.executor().discard()
+    with pytest.raises(database.StagingLostError):
+        change.run()
+    assert change.has_replaced_row(change.run()) and change.rows(NEW) == [1]
+
+
+def test_floats_are_never_rounded(servers, root):
+    change = ProviderChange(servers, root)
+    change.sql(OLD, "CREATE TABLE prices (price float4)")
+    change.sql(OLD, "INSERT INTO prices VALUES (0.1), (NULL)")
+    change.run(until=Phase.READY)
+    change.sql(OLD, "INSERT INTO prices VALUES (1234567.875)")
+    if change.kind == "mariadb":
+        with pytest.raises(TransferError, match=r"prices\.price"):
+            change.run()
+        change.sql(OLD, "ALTER TABLE prices MODIFY price double")
+    change.run()
+    assert change.sql(NEW, "SELECT 1 FROM prices WHERE price = 1234567.875")
+
+
+def is_killed_at(change, step):
+    """Run the transfer in a child that dies after its `step`th durable write or changing SQL script."""
+    if child := os.fork():
+        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        assert code in (0, KILLED)
+        return code == KILLED
+    steps, run_in_container = itertools.count(), database.run_in_container
+
+    def count(is_durable):
+        if is_durable and next(steps) == step:
+            os._exit(KILLED)
+
+    def counted(server, *words, feed=()):
+        script = b"".join(feed)
+        output = run_in_container(server, *words, feed=[script])
+        count(re.search(rb"(?m)^(CREATE|DROP|ALTER) ", script) or "mariadb-dump" in words)
+        return output
+
+    try:
+        database.run_in_container = mariadb.run_in_container = counted
+        fsops.fault = lambda operation, _: count(operation == "fsyncdir")
+        change.run()
+        os._exit(0)
+    finally:
+        os._exit(1)
+
+
+@pytest.mark.system
+def test_transfer_resumes_after_a_kill_at_each_durable_step(servers, root):
+    for step in itertools.count():
+        change = ProviderChange(servers, root, occupied=True)
+        if not is_killed_at(change, step):
+            break
+        kept = change.run()
+        assert change.rows(OLD) == change.rows(NEW) == [1], step
+        assert change.has_replaced_row(kept) and change.databases() == {change.name, kept}, step
+        for backend in (change.pair.old, change.pair.new):
+            change.adapter.purge(backend, change.who)
+    print(f"{change.kind}: {step} kills")
+    assert step > 20
