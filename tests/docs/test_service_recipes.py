@@ -200,7 +200,7 @@ RECIPE_CHECKS: dict[str, Callable[[RecipeRunner], None]] = {
     "Pause a node for maintenance": check_paused,
     "Revert a change": check_reverted,
     "Move a service to another node": check_moved,
-    "Upgrade PostgreSQL to a new major version": check_upgraded,
+    "Upgrade PostgreSQL manually": check_upgraded,
     "Reindex PostgreSQL after a base image change": check_reindexed,
     "Move a database to another server": check_provider_changed,
     "Rename a node or module": check_renamed,
@@ -250,6 +250,7 @@ def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> No
     if title.startswith("Adopt"):
         (house.home("you") / "running.json").write_text(json.dumps([REDIS]))
     if title.startswith("Upgrade PostgreSQL"):
+        house.world.use_manual_moves()
         module = house.world.mesh / "modules/postgres/module.yaml"
         module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
     around = (

@@ -26,7 +26,7 @@ from gitmesh.core.model.transfer import Offer, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.data.drivers import rsync
-from gitmesh.host.data.drivers.base import NotYetError, TransferError
+from gitmesh.host.data.drivers.base import NotYetError, RehearsalError, TransferError
 from gitmesh.host.data.executor import Executor, RemoteExports
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE, load_journals, load_state
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -232,14 +232,15 @@ class _TransferWorker:
         return _STUCK_POLL_SECONDS if any(each and each.error for each in everyone) else _POLL_SECONDS
 
     def _fail(self, error: Exception) -> float:
-        """Abort a cut-over that can still be aborted. Any other step is retried, after the returned delay."""
+        """Abort a failed rehearsal or an undecided cut-over. Retry other steps after the returned delay."""
         executor, fix = self._executor, isinstance(error, TransferError) and error.command
         lines = (*(str(error) or repr(error)).splitlines(), *([f"try: {fix}"] if fix else ()))
         why = without_secrets(f"on {executor.node}, {'; '.join(map(str.strip, lines))}", self._bundle)[:1000]
         is_down = has_reached(self._own, Phase.STOPPED) or (
             self._own.phase is Phase.READY and is_fenced(self._root.path, executor.transfer.as_)
         )
-        if is_down and handover.may_give_up(executor.transfer, executor.node, self._own):
+        aborts = is_down or isinstance(error, RehearsalError)
+        if aborts and handover.may_give_up(executor.transfer, executor.node, self._own):
             executor.enter(Enter(Phase.ABORTED, why), {}, self._clock())
             with suppress(Exception):  # the next try reports this
                 executor.settle()

@@ -147,6 +147,7 @@ def test_database_at_the_target_is_kept_until_purged(servers, root):
     assert (change.rows(NEW), change.databases()) == ([1], {change.name})
 
 
+@pytest.mark.system
 def test_nothing_starts_without_the_login_or_the_source(servers, root):
     change = ProviderChange(servers, root)
     for backend, error in ((change.pair.new, NotYetError), (change.pair.old, TransferError)):
@@ -155,6 +156,7 @@ def test_nothing_starts_without_the_login_or_the_source(servers, root):
             change.run(until=Phase.READY)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("after", "exit_code"), [(Phase.OFFERED, 1), (Phase.READY, 0)])
 def test_dump_that_dies_halfway_changes_nothing(servers, root, monkeypatch, after, exit_code):
     """An interrupted `podman exec` exits with 0."""
@@ -186,6 +188,7 @@ def add_bulk(change):
     change.sql(OLD, f"CREATE TABLE bulk AS SELECT repeat('x', 1000) AS filler FROM {rows}")
 
 
+@pytest.mark.system
 def test_full_disk_under_the_dump_changes_nothing(servers, root):
     change = ProviderChange(servers, root, occupied=True)
     add_bulk(change)
@@ -226,6 +229,7 @@ def test_lost_staging_is_loaded_again(servers, root):
     assert change.has_replaced_row(change.run()) and change.rows(NEW) == [1]
 
 
+@pytest.mark.system
 def test_floats_are_never_rounded(servers, root):
     change = ProviderChange(servers, root)
     change.sql(OLD, "CREATE TABLE prices (price float4)")

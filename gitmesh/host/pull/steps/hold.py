@@ -15,7 +15,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.paths import is_at_or_below
-from gitmesh.core.model.transfer import Transfer, TransferPhase, TransferProgress
+from gitmesh.core.model.transfer import Storage, Transfer, TransferPhase, TransferProgress
 from gitmesh.host.data.fence import retire_writers
 from gitmesh.host.data.journal import (
     RECEIPTS,
@@ -165,4 +165,19 @@ def _find_obstacle(node: LocalNode, admitted: AdmitResult, journal: TransferJour
         runtime.fetch_for_jobs(filled)
     except ContainerError as error:
         return Obstacle(str(error), is_error=error.reason is not Reason.AWAITS_IMAGE)
+    if _needs_restore_point(node, bundle.declaration, journal):
+        return Obstacle("waiting for a restore point")
     return Obstacle()
+
+
+def _needs_restore_point(node: LocalNode, declaration: Declaration, journal: TransferJournal) -> bool:
+    """Request a backup before an upgrade stops its server, and return whether it is still missing."""
+    from gitmesh.host.backup.state import has_upgrade_point  # lazy: rarely needed
+
+    transfer, progress = journal.transfer, journal.progress
+    is_upgrade = any(each.source.kind is Storage.CLUSTER for each in transfer.parts)
+    if not is_upgrade or declaration.backup is None or has_reached(progress, TransferPhase.STOPPED):
+        return False
+    if progress.phase in OUTCOMES:
+        return True  # a retry must wait for the next pull to request the point
+    return not has_upgrade_point(node.root, declaration, transfer.assignment, transfer.id)

@@ -11,6 +11,7 @@ from gitmesh import __version__
 from gitmesh.core.model.condition import Condition, Reason, with_start_times
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.apply.phases import ApplyResult
+from gitmesh.host.data.remarks import current_remarks
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import redact_condition, without_secrets
@@ -177,6 +178,7 @@ def _add_findings(
     if is_disk_full and not any(each.condition.reason is Reason.DISK_FULL for each in found):
         found = [*found, PullFinding(disk_full(node.name))]
     result.transfers = reported_progress(node, is_paused=result.paused is not None)
+    result.remarks += current_remarks(node.root, node.now)
     found = [_redact_finding(node, each, bundle) for each in (*found, *transfer_findings(node))]
     outbox, declaration = load_outbox(node.root), None if bundle is None else bundle.declaration
     before = last_reported(outbox, node.name, "conditions", Condition)

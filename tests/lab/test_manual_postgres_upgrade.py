@@ -1,0 +1,248 @@
+"""`gitmesh pull --upgrade`, from Debian's PostgreSQL to conda-forge's, with podman and systemd.
+
+The tests share state and run in order. The node's pull timer is disabled.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from tests.lab.image import Image
+from tests.lab.lab import lab
+from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
+from tests.lab.network import MESH
+from tests.lab.registry import Registry
+from tests.lab.software import images
+from tests.real import PROJECT, require
+from tests.recipe_runner import recipes
+
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
+FORGE = (PROJECT / ".venv/forge").resolve()
+ORIGIN = f"ssh://git@{MESH}.13{REPO}"
+INIT = f"""\
+gitmesh init hellas --name hellas --domain example.org --forge bare --origin {ORIGIN} --approve merge \
+    --node delphi --address {MESH}.13
+cd hellas && git init --object-format=sha1 -b main && git remote add origin {ORIGIN}
+gitmesh genesis
+gitmesh node add delphi --on .
+systemctl disable --now gitmesh.timer
+gitmesh assign gitmesh-git delphi --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh
+gitmesh assign postgres delphi --hold mesh-store
+"""
+MODULE, SERVER = "modules/postgres/module.yaml", "hellas.postgres.postgres"
+OLD, NEW = "/var/lib/mesh/postgres/data", "/var/lib/mesh/postgres/data-18"
+BEGIN, UPGRADE, FINISH = (
+    each.partition("\n")[2].replace("sparta", FIRST_NODE) for each in recipes()["Upgrade PostgreSQL manually"]
+)
+BEFORE = """\
+CREATE ROLE gitea_a LOGIN PASSWORD 'GMCANARYa';
+CREATE DATABASE "git ea=" OWNER gitea_a;
+CREATE DATABASE first;
+ALTER SYSTEM SET work_mem = '8MB';
+ALTER ROLE ALL SET DateStyle = German;
+ALTER DATABASE postgres SET timezone = 'Asia/Tokyo';
+\\connect "dbname='git ea='"
+SET ROLE gitea_a;
+CREATE TABLE pages AS SELECT 'CREATE ROLE postgres;' AS text;
+"""
+NEEDS_A_PATH = """\
+\\connect first
+CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1';
+CREATE FUNCTION plain(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT same($1)';
+CREATE TABLE words AS SELECT 1 AS one;
+CREATE INDEX ON words (plain(one));
+"""
+NEVER_LOADS = """\
+CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN pg_sleep(600) IS NULL ELSE true END));
+INSERT INTO odd VALUES (1);
+"""
+INTERRUPTIONS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
+"""The first two run by default. Set GITMESH_BROKEN_UPGRADES=4 to run all."""
+
+
+def later_image(earlier: Image) -> Image:
+    """Return a version 18 image with a different user, the official layout and no extra extensions."""
+    require(
+        (FORGE / "bin/pg_dumpall").exists(), "no PostgreSQL from conda-forge is here (./dev test gets it)"
+    )
+    programs = ("postgres", "initdb", "psql", "pg_dump", "pg_dumpall", "pg_isready", "vacuumdb")
+    paths = [*(f"bin/{each}" for each in programs), "lib/plpgsql.so", "lib/dict_snowball.so"]
+    linked = subprocess.run(["ldd", *paths], cwd=FORGE, capture_output=True, text=True).stdout
+    paths += {f"lib/{each}" for each in re.findall(rf"(\S+) => {re.escape(str(FORGE))}", linked)}
+    for pattern in ("*.*", "extension/plpgsql*", "timezonesets", "tsearch_data", "zoneinfo"):
+        paths += [str(each.relative_to(FORGE)) for each in (FORGE / "share").glob(pattern)]
+    sockets = """echo "unix_socket_directories = '/var/run/postgresql'" >>"$PGDATA/postgresql.conf"\nfi\n"""
+    return Image(
+        programs=("/usr/bin/bash",),
+        copied={f"{FORGE}/{each}".lstrip("/"): f"{FORGE}/{each}" for each in paths},
+        files={
+            "docker-entrypoint.sh": earlier.files["docker-entrypoint.sh"].replace("fi\n", sockets),
+            "etc/passwd": "postgres:x:70:70::/var/lib/postgresql:/bin/sh\n",
+        },
+        changes=(
+            *(f"ENV PATH={FORGE}/bin:/usr/bin", "ENV PGHOST=/var/run/postgresql", "ENV PG_MAJOR=18"),
+            *("ENV PGDATA=/var/lib/postgresql/18/docker", 'ENTRYPOINT ["/docker-entrypoint.sh"]'),
+        ),
+    )
+
+
+def both_images() -> dict[str, Image]:
+    """Return the old and the new version's image, by name."""
+    debians = images()["library/postgres:17.6"]
+    major = debians.packages[0].removeprefix("postgresql-")
+    changes = (*debians.changes, f"ENV PG_MAJOR={major}", "STOPSIGNAL SIGINT")
+    files = {name: each.replace("initdb ", "initdb --no-sync ") for name, each in debians.files.items()}
+    earlier = Image(debians.packages, ("/usr/bin/bash",), files, changes)
+    return {f"library/postgres:{major}.1": earlier, "library/postgres:18.1": later_image(earlier)}
+
+
+@pytest.fixture(scope="module")
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
+    """A mesh whose old server has data, with the new image uncommitted in the clone."""
+    both = both_images()
+    with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST_NODE: 13}) as booted:
+        house = LabMesh(booted)
+        house.prepare()
+        old, new = Registry(booted).publish_all(both).values()
+        house.sh(INIT, folder="~")
+        house.edit("mesh.yaml", "gitmesh: '0.3.0'", "gitmesh: '0.2.0'")
+        house.use_image("library/postgres:17.6", old)
+        house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
+        house.until("it works", lambda: pull_and_check(house), within=120)
+        run_sql(house, BEFORE)
+        house.edit(MODULE, old, new)
+        house.edit(MODULE, "      PGDATA: '${cluster:value}'\n", "      POSTGRES_DB: first\n")
+        house.edit(MODULE, "/var/lib/postgresql/data: data", "/var/lib/postgresql: data")
+        house.edit(MODULE, "999:999", "70:70")
+        yield house
+
+
+def pull_and_check(house: LabMesh) -> bool:
+    house.lab[FIRST_NODE].shell(f"podman healthcheck run {SERVER}; gitmesh pull", check=False)
+    return house.stands("postgres@delphi") == "applied"
+
+
+def run_sql(house: LabMesh, statements: str) -> str:
+    """Wait for the server that systemd manages, run the statements, and return their output."""
+    machine = house.lab[FIRST_NODE]
+    ready = f"systemctl -q is-active {SERVER} && podman exec {SERVER} pg_isready -h 127.0.0.1"
+    house.until("it answers", lambda: "accepting" in machine.shell(ready, check=False), within=60)
+    psql = ("psql", "-qtAU", "postgres", "-v", "ON_ERROR_STOP=1")
+    return machine.run("podman", "exec", "-i", SERVER, *psql, given=statements).said
+
+
+def upgrade_error(house: LabMesh) -> str:
+    result = house.lab[FIRST_NODE].run("sh", "-c", UPGRADE, check=False)
+    assert result.status == 1 and "Traceback" not in result.said, result.said
+    return result.said
+
+
+def is_cleaned_up(house: LabMesh) -> bool:
+    run_sql(house, "SELECT")
+    left = house.sh(f"podman ps --all --format {{{{.Names}}}}; ls -A {NEW}; ls /run/gitmesh/secrets")
+    return left.split() == [SERVER, "postgres@delphi"]
+
+
+def test_preflight_failures_leave_the_old_server_running(house: LabMesh) -> None:
+    running = house.sh("podman ps --quiet")
+    assert "no upgrade is pending" in upgrade_error(house)
+    house.sh("gitmesh node pause --reason upgrade --until 2099-01-01")
+    assert upgrade_error(house).endswith("gitmesh node resume\n")
+    house.sh("gitmesh node resume")
+    house.sh(f"{BEGIN}gitmesh deploy\nmkdir {NEW} && mount -t tmpfs -o size=4m tmpfs {NEW}")
+    assert "has 4 MiB free" in upgrade_error(house)
+    house.sh(f"umount {NEW}")
+    run_sql(house, "CREATE EXTENSION citext; ALTER DATABASE first ALLOW_CONNECTIONS false")
+    assert "would omit first" in upgrade_error(house)
+    run_sql(house, "ALTER DATABASE first ALLOW_CONNECTIONS true")
+    assert "the extension citext" in upgrade_error(house)
+    run_sql(house, "DROP EXTENSION citext; SET password_encryption = md5; CREATE USER aged PASSWORD 'b'")
+    house.sh(f"echo 'host all aged all md5' >> {OLD}/pgdata/pg_hba.conf")
+    assert "the password of aged" in upgrade_error(house)
+    house.sh(f"sed -i '$d' {OLD}/pgdata/pg_hba.conf")
+    assert is_cleaned_up(house) and house.sh("podman ps --quiet") == running
+
+
+def test_upgrade_rejects_data_that_may_be_in_use(house: LabMesh) -> None:
+    house.sh(f"systemctl stop {SERVER} && echo 1 > {OLD}/pgdata/postmaster.pid")
+    assert "or was killed" in upgrade_error(house) and not house.sh("podman ps --all --quiet")
+    house.sh(f"rm {OLD}/pgdata/postmaster.pid && systemctl start {SERVER}")
+
+
+def test_the_old_server_runs_again_after_an_error(house: LabMesh) -> None:
+    run_sql(house, NEEDS_A_PATH)
+    output = upgrade_error(house)
+    assert 'in the database "first"' in output and is_cleaned_up(house)
+    run_sql(house, f"{NEVER_LOADS}\\connect first\n{output[output.index('ALTER FUNCTION') :]}")
+
+
+@pytest.mark.parametrize("how", INTERRUPTIONS[: int(os.environ.get("GITMESH_BROKEN_UPGRADES", "2"))])
+def test_old_server_restarts_after_an_interruption(house: LabMesh, how: str) -> None:
+    machine = house.lab[FIRST_NODE]
+    machine.shell(f"systemd-run --collect --unit=typed --property=KillMode=process {UPGRADE}")
+    house.until("it loads", lambda: machine.shell("pgrep -f '^postgres: .* COPY'", check=False), within=90)
+    if how == "a power cut":
+        machine.cut_power()
+        machine.boot()
+        run_sql(house, "SELECT")
+    else:
+        for each in house.sh("podman ps --quiet").split():
+            made = house.sh(f"podman inspect {each}")
+            assert '"NetworkMode": "none"' in made and "max_connections=300" in made
+            assert f'"ShmSize": {128 << 20}' in made
+        machine.shell(f"systemctl kill --kill-who=main --signal={'KILL' if 'kill' in how else 'HUP'} typed")
+        machine.shell("while systemctl -q is-active typed; do sleep 0.2; done")
+    if how == "a kill and a start":
+        house.sh(f"systemctl start {SERVER}")
+        run_sql(house, "SELECT")
+        assert "not properly shut down" not in house.sh(f"journalctl --unit={SERVER}"), "one after the other"
+    if how != "a hang-up":
+        house.sh("gitmesh pull", check=False)
+    assert is_cleaned_up(house)
+
+
+def test_old_server_is_blocked_after_migration_until_a_revert(house: LabMesh) -> None:
+    run_sql(house, "DROP TABLE odd")
+    output = house.sh(UPGRADE)
+    assert output.splitlines()[-1].strip() == FINISH.splitlines()[0]
+    assert re.findall("not migrated: .*/(.*)", output) == ["postgresql.auto.conf"]
+    assert "not migrated: ALTER ROLE ALL SET DateStyle" in output
+    assert house.sh(UPGRADE).splitlines() == output.splitlines()[-2:], "once more, it says what comes next"
+    assert house.lab[FIRST_NODE].run("systemctl", "start", SERVER, check=False).status
+    house.sh(f"systemctl stop {SERVER}\ngit revert --no-edit HEAD && git push -q && gitmesh deploy")
+    house.until("it works", lambda: pull_and_check(house), within=120)
+    run_sql(house, "CREATE TABLE since AS SELECT 'the revert' AS text")
+
+
+def test_upgrade_keeps_all_data_despite_early_confirmation(house: LabMesh) -> None:
+    house.sh(f"systemctl stop {SERVER} && tar -C / -cf ~/backup.tar var/lib/gitmesh {OLD[1:]}")
+    house.sh(f"systemctl start {SERVER}")
+    house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
+    assert "older copy" in upgrade_error(house)
+    house.sh(f"rm -r {NEW}\ngit fetch -q\n{FINISH}gitmesh deploy")
+    assert "starts within the next few pulls" in house.sh(UPGRADE)
+    house.until("it works", lambda: pull_and_check(house), within=120)
+    assert run_sql(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
+    assert run_sql(house, "SHOW timezone") == "Asia/Tokyo\n", "pg_dumpall has no setting of `postgres`"
+    login = "dbname='git ea=' host=127.0.0.1 user=gitea_a password=GMCANARYa"
+    assert run_sql(house, f'\\connect "{login}"\nTABLE pages') == "CREATE ROLE postgres;\n"
+
+
+def test_old_backup_can_be_upgraded_after_the_purge(house: LabMesh) -> None:
+    deploy = "git add -A && git commit -qm Purge && git push -q && gitmesh deploy"
+    (orphan,) = re.findall(
+        rf"^(o\d+) +{OLD} ", house.sh("gitmesh deploy && git fetch -q && gitmesh purge"), re.M
+    )
+    house.sh(f"gitmesh purge {orphan} --yes && {deploy}\ngitmesh pull\ngitmesh deploy && git fetch -q")
+    house.sh(f"gitmesh purge {orphan} --done && {deploy}\ntest ! -e {OLD}")
+    house.sh(f"systemctl stop {SERVER} && rm -r /var/lib/gitmesh {NEW} && tar -C / -xf ~/backup.tar")
+    output = house.sh("gitmesh pull", check=False)
+    assert "the new image cannot read it" in output and "mv -T" not in output
+    house.sh(UPGRADE)
+    house.until("it works", lambda: pull_and_check(house), within=120)
+    assert run_sql(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
