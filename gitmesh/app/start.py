@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec import Struct
@@ -61,15 +62,8 @@ class StartOptions(Struct, frozen=True, kw_only=True):
 
 def inspect_machine(options: StartOptions) -> Survey:
     """Validate the options and survey the machine, changing nothing. Raises `CommandError`."""
-    _check_formats(
-        options.domain,
-        options.host,
-        options.name,
-        options.node,
-        options.public,
-        options.address,
-        options.email,
-    )
+    given = {f"--{name}": getattr(options, name) for name in ("name", "node", "public", "address", "email")}
+    check_formats({"DOMAIN": options.domain, "HOST": options.host, **given})
     if options.folder is not None and not (parent := options.folder.resolve().parent).is_dir():
         raise UsageError(f"folder {parent} does not exist", shlex.join(["mkdir", "-p", str(parent)]))
     return survey_first_node(options.host, options.mesh_name)
@@ -108,9 +102,10 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
     return first, survey
 
 
-def _check_formats(*values: str | None) -> None:
-    """Raise `UsageError` for the first malformed value. Values follow the order of `_ARGUMENT_FORMATS`."""
-    for (what, (form, expected)), value in zip(_ARGUMENT_FORMATS.items(), values, strict=True):
+def check_formats(values: Mapping[str, str | None]) -> None:
+    """Raise `UsageError` for the first malformed value. The keys are those of `_ARGUMENT_FORMATS`."""
+    for what, value in values.items():
+        form, expected = _ARGUMENT_FORMATS[what]
         if value is not None and not re.fullmatch(form, value, re.ASCII):
             raise UsageError(f"{what} must be {expected}")
 

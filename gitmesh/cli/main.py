@@ -58,6 +58,7 @@ COMMANDS = {
         "move": "gitmesh.cli.commands.move:move",
         "backup": "gitmesh.cli.commands.backup:backup",
         "restore": "gitmesh.cli.commands.restore:restore",
+        "recover": "gitmesh.cli.commands.recover:recover",
         "purge": "gitmesh.cli.commands.purge:purge",
     },
     "Secrets": {
@@ -91,6 +92,7 @@ KEEP_PRIVATE = frozenset(
     (
         "forge",
         "genesis",
+        "recover",
         "init",
         "enrol",
         "pull",

@@ -67,3 +67,13 @@ def reject_assignment_id(ctx: click.Context, _: click.Parameter, module: str) ->
         command = f"gitmesh {ctx.info_name} {shlex.join(module.split('@', 1))}"
         raise UsageError("this command takes MODULE and NODE as separate arguments", command)
     return module
+
+
+wait_option = click.option(
+    "--wait",
+    type=click.IntRange(0),
+    default=120,
+    show_default=True,
+    metavar="MINUTES",
+    help="Wait up to MINUTES for the restored services to run.",
+)

@@ -1,4 +1,4 @@
-"""`gitmesh restore`: replace a service's database with a dump."""
+"""`gitmesh restore`: return a service to a restore point, or replace its database with a dump."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from gitmesh.app.errors import UsageError
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes import access
 from gitmesh.app.restore import locate_database, restore_database
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
-from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.options import credentials_option, format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
+from gitmesh.cli.output.prompts import confirm
 from gitmesh.core.model.ids import assignment_of
 
 if TYPE_CHECKING:
@@ -30,9 +31,15 @@ _PROGRESS_SECONDS = 15
 """The interval between progress lines without a terminal, such as over SSH."""
 
 
-@click.command(epilog="Example: gitmesh restore gitea gitea.sql.gz")
+@click.command(epilog="Example: gitmesh restore gitea --at 2027-01-31")
 @click.argument("name", shell_complete=completers.assignments_and_modules)
-@click.argument("file", type=click.Path(allow_dash=True))
+@click.argument("file", type=click.Path(allow_dash=True), required=False)
+@click.option(
+    "--at", metavar="TIME", help="Use the last point up to this UTC date or time, or the point with this ID."
+)
+@click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
+@click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
+@wait_option
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
 @on_option
 @repo_option
@@ -41,7 +48,11 @@ _PROGRESS_SECONDS = 15
 @format_option
 def restore(
     name: str,
-    file: str,
+    file: str | None,
+    at: str | None,
+    keep_images: bool,
+    yes: bool,
+    wait: int,
     source: str | None,
     on: str | None,
     repo: Path | None,
@@ -49,14 +60,27 @@ def restore(
     root: Path,
     form: str,
 ) -> None:
-    """Restore a service's database from a dump.
+    """Restore a service from a backup or a dump.
 
-    NAME is a module or assignment. FILE is the output of pg_dump, pg_dumpall, mariadb-dump or mysqldump, and
-    may be compressed. Pass - to read standard input.
+    NAME is a module or assignment. Without FILE, returns its directories, databases and images to the newest
+    restore point. The request is committed and pushed, as a pull request if main is protected. The service
+    keeps running until the point is loaded, and the replaced data is kept until you purge it.
 
-    If the dump fails to load, nothing changes. Otherwise the previous database is kept under another name.
-    From another machine, connects to the database server's node with your SSH login.
+    With FILE, replaces only the database. FILE is the output of pg_dump, pg_dumpall, mariadb-dump or
+    mysqldump, and may be compressed. Pass - to read standard input. If the dump fails to load, nothing
+    changes. Otherwise the previous database is kept under another name. From another machine, connects to the
+    database server's node with your SSH login.
     """
+    with report_errors_as(form):
+        if file is None:
+            if source or on:
+                raise UsageError("--database and --on need a FILE")
+            _restore_point(
+                name, at, repo, credentials, keep_images=keep_images, yes=yes, wait=wait, form=form
+            )
+            return
+        if at or keep_images:
+            raise UsageError("--at and --keep-images cannot be used with a FILE")
     with report_errors_as(form), _open_dump(file, name) as backup:
         target = locate_database(name, on, root, repo, credentials)
         if target.route.host != access.HERE:
@@ -65,6 +89,51 @@ def restore(
         with access.node_errors("restore"):
             database, restored = restore_database(root, target.name, source, backup, _progress())
     click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
+
+
+def _restore_point(
+    name: str,
+    at: str | None,
+    repo: Path | None,
+    credentials: Path | None,
+    *,
+    keep_images: bool,
+    yes: bool,
+    wait: int,
+    form: str,
+) -> None:
+    from gitmesh.app.nodes.await_restore import await_restore
+    from gitmesh.app.restore_point import PointRestore, request_restore
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.report.safe import safe
+    from gitmesh.report.wording import in_utc
+
+    def show(text: str) -> None:
+        click.echo("\n".join(map(safe, text.splitlines())), err=form == "json")
+
+    def review(chosen: PointRestore) -> None:
+        show(f"{chosen.assignment} returns to {in_utc(chosen.point.time)} (restore point {chosen.point.id})")
+        show(f"  replaces: {', '.join(chosen.parts)}; the current data is kept until you purge it")
+        for path in chosen.images:
+            show(f"  resets the images in {path}")
+        if not (yes or confirm("Commit and push this?", UsageError("pass --yes to confirm"))):
+            raise CommandError("nothing was written")
+
+    folder = open_mesh(repo).require_settings().folder
+    chosen, proposal = request_restore(
+        folder, name, at, review, keep_images=keep_images, credentials=credentials
+    )
+    id_, result, following = chosen.assignment, "requested", "gitmesh status --watch"
+    show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")
+    if proposal:
+        result, following = "awaits-merge", f"{following}  # once merged"
+    elif wait and await_restore(folder, [id_], wait, lambda why: show(f"waiting: {why}")):
+        result, following = "running", "gitmesh purge  # lists the replaced data after the next deployment"
+        show(f"{id_} is restored and running")
+    elif wait:
+        result, following = "awaits-approval", "gitmesh approve"
+    document = {"v": 1, "assignment": id_, "point": chosen.point.id, "result": result, "next": [following]}
+    click.echo(json.dumps(document) if form == "json" else f"next: {following}")
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import DAY
+from gitmesh.core.model.backup import DAY, BackupSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.dumps import remove_helper_containers
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
@@ -125,11 +125,7 @@ class BackupJob(ABC):
         return self.bundle.values.secrets[id_].value
 
     def storage(self) -> BackupStorage:
-        url = self.spec.settings.url
-        if not may_reach(storage_host(url)):
-            raise BackupError("a node in a directory (--root) uses only storage on this machine")
-        cache = self.root.path.absolute() / BACKUP_CACHE / "restic"
-        return BackupStorage(url, self.secret(self.spec.credential), self.spec.settings.host_key, cache)
+        return node_storage(self.root, self.spec, self.secret(self.spec.credential))
 
     @contextmanager
     def _empty_scratch(self) -> Iterator[None]:
@@ -146,6 +142,15 @@ class BackupJob(ABC):
             remove_helper_containers()
         for each in (KEY_SPOOL, SCRATCH):
             self.root.remove_tree(each)
+
+
+def node_storage(root: RootDir, spec: BackupSpec, credential: Secret) -> BackupStorage:
+    """Return the declared storage with the node's cache. Raises `BackupError`."""
+    url = spec.settings.url
+    if not may_reach(storage_host(url)):
+        raise BackupError("a node in a directory (--root) uses only storage on this machine")
+    cache = root.path.absolute() / BACKUP_CACHE / "restic"
+    return BackupStorage(url, credential, spec.settings.host_key, cache)
 
 
 def _cause_of(error: Exception) -> BackupCause:

@@ -108,16 +108,10 @@ def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoin
     restic authenticates every byte that it restores. Raises `BackupError` and `OSError`.
     """
     repository.restore(point, folder / "point")
-    try:
-        document = json.loads(_restored_path(folder / "point", MANIFEST).read_bytes())
-        manifest = decode_document(Manifest, document, MANIFEST)
-    except (ValueError, DecodeError) as error:
-        raise BackupError(
-            f"the restore point has an invalid manifest: {error}", BackupCause.CORRUPT
-        ) from None
+    manifest = parse_manifest(restored_path(folder / "point", MANIFEST).read_bytes())
     keys = {}
     for name in manifest.keys:
-        file = _restored_path(folder / "point", f"keys/{name}")
+        file = restored_path(folder / "point", f"keys/{name}")
         keys[name] = Secret(file.read_bytes())
         fsops.remove(file)
     if manifest.files:
@@ -127,15 +121,22 @@ def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoin
             raise BackupError(f"{found} of {manifest.file_count} files were restored", BackupCause.CORRUPT)
     return FetchedPoint(
         manifest=manifest,
-        directories={name: _restored_path(folder / "files", at) for name, at in manifest.directories.items()},
-        dumps={
-            name: _restored_path(folder / "point", each.path) for name, each in manifest.databases.items()
-        },
+        directories={name: restored_path(folder / "files", at) for name, at in manifest.directories.items()},
+        dumps={name: restored_path(folder / "point", each.path) for name, each in manifest.databases.items()},
         keys=keys,
     )
 
 
-def _restored_path(folder: Path, path: str) -> Path:
+def parse_manifest(blob: bytes) -> Manifest:
+    try:
+        return decode_document(Manifest, json.loads(blob), MANIFEST)
+    except (ValueError, DecodeError) as error:
+        raise BackupError(
+            f"the restore point has an invalid manifest: {error}", BackupCause.CORRUPT
+        ) from None
+
+
+def restored_path(folder: Path, path: str) -> Path:
     """Return a restored path. A former node may have written the point, so it must stay inside `folder`."""
     found = (folder / path.lstrip("/")).resolve()
     if not found.is_relative_to(folder.resolve()) or not found.exists():

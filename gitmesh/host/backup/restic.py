@@ -131,9 +131,9 @@ class Repository(Struct, frozen=True):
         """Return the output of `restic snapshots --json`."""
         return json.loads(self.run("snapshots", "--json", "--no-lock", limit=5 * SHORT_SECONDS)) or []
 
-    def restore(self, snapshot: str, target: Path) -> None:
+    def restore(self, snapshot: str, target: Path, *options: str) -> None:
         """Restore into the new directory `target`, bypassing the cache, which would hide damaged storage."""
-        self.run("restore", "--no-lock", "--no-cache", f"--target={target}", "--", snapshot)
+        self.run("restore", "--no-lock", "--no-cache", f"--target={target}", *options, "--", snapshot)
 
     def dump(self, snapshot: str, path: str) -> bytes:
         """Return one small file of a snapshot."""
@@ -250,6 +250,11 @@ def _tail(file: IO[bytes]) -> str:
 
 def storage_host(url: str) -> str:
     return urlsplit("//" + url.partition(":")[2].split("://")[-1].lstrip("/")).hostname or ""
+
+
+def literal_pattern(path: str) -> str:
+    """Return the --include or --exclude pattern that matches only `path`."""
+    return re.sub(r"[\\*?\[]", r"\\\g<0>", path)
 
 
 def sftp_address(url: str) -> tuple[str, str, int]:

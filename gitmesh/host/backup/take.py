@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
 
@@ -22,7 +21,7 @@ from gitmesh.core.model.codec import encode_document
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.dumps import inspect_source, spare_bytes, start_dump
 from gitmesh.host.backup.points import MANIFEST, point_tags, walk
-from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved
+from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved, literal_pattern
 from gitmesh.host.backup.state import KEY_SPOOL, SCRATCH
 from gitmesh.host.node.programs import run
 from gitmesh.trust.secret import Secret
@@ -63,7 +62,9 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
             deadline, dumps = time.monotonic() + request.max_pause, {}
             for name, (spec, password) in request.databases.items():
                 file = scratch / f"{name}.sql"
-                dump = start_dump(spec, password, facts[name], file, room=room, in_container=request.in_containers)
+                dump = start_dump(
+                    spec, password, facts[name], file, room=room, in_container=request.in_containers
+                )
                 dumps[name] = stack.enter_context(dump)
             try:
                 if _mark_changed_files(folders, started) or files is None:
@@ -73,7 +74,9 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
             except BackupError as error:
                 if error.cause is not BackupCause.TIMEOUT:
                     raise
-                raise BackupError(f"`max-pause` ({request.max_pause}s) is too short: {error}", error.cause) from None
+                raise BackupError(
+                    f"`max-pause` ({request.max_pause}s) is too short: {error}", error.cause
+                ) from None
         saved = {}
         for name, each in dumps.items():
             each.finish()
@@ -104,8 +107,10 @@ def _save_live_files(repository: Repository, request: PointRequest, folders: lis
 
 def _file_arguments(request: PointRequest) -> list[str]:
     folders = request.manifest.directories
-    literal = {name: re.sub(r"[\\*?\[]", r"\\\g<0>", path) for name, path in folders.items()}
-    patterns = (f"{literal[name]}/{each}" for name in folders for each in (*_TRANSFER_FOLDERS, *request.exclude[name]))
+    literal = {name: literal_pattern(path) for name, path in folders.items()}
+    patterns = (
+        f"{literal[name]}/{each}" for name in folders for each in (*_TRANSFER_FOLDERS, *request.exclude[name])
+    )
     return ["--tag=files", *(f"--exclude={each}" for each in patterns), "--", *folders.values()]
 
 
@@ -113,7 +118,7 @@ def _mark_changed_files(folders: list[Path], since: float) -> bool:
     """Make restic reread the files modified after `since`, and return whether anything changed.
 
     restic skips a file whose timestamps it knows, but only the first of many writes through a memory mapping
-    updates them. 
+    updates them.
     """
     since -= _TIMESTAMP_SLACK_SECONDS
     changed = any(each.stat().st_ctime >= since for each in folders)
@@ -140,12 +145,16 @@ def _update_ctime(path: str) -> None:
 def _save_manifest(
     root: RootDir, repository: Repository, request: PointRequest, files: Saved, dumps: Mapping[str, SavedDump]
 ) -> Point:
-    manifest = replace(request.manifest, files=files.id, file_count=files.files, databases=dumps, keys=tuple(request.keys))
+    manifest = replace(
+        request.manifest, files=files.id, file_count=files.files, databases=dumps, keys=tuple(request.keys)
+    )
     root.make_directory(f"{KEY_SPOOL}/keys", 0o700)
     root.write(f"{KEY_SPOOL}/{MANIFEST}", json.dumps(encode_document(manifest), indent=2).encode())
     for name, key in request.keys.items():
         root.write(f"{KEY_SPOOL}/keys/{name}", key.reveal(), 0o600)
     paths = [each.path for each in dumps.values()]
     point = replace(request.point, files=files.id, size=files.size + sum(map(os.path.getsize, paths)))
-    saved = repository.backup("--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / KEY_SPOOL)
+    saved = repository.backup(
+        "--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / KEY_SPOOL
+    )
     return replace(point, id=saved.id)

@@ -15,10 +15,12 @@ from gitmesh.host.node.home import BACKUP_UNIT, BusyError, apply_lock
 from gitmesh.host.node.programs import ContainerError, last_line, run, unit_state
 from gitmesh.host.pull.application_backup import ApplicationBackup, without_pulls
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.runtimes.download import inherited_environment
+from gitmesh.trust.root import is_vault
 
 _ACTIVITIES = {
     BackupTask.OPEN: "opening the repository",
@@ -32,7 +34,9 @@ def backup_jobs(node: LocalNode, bundle: OpenedBundle | None) -> list[BackupJob]
     """Return the node's backup jobs with their saved state."""
     if bundle is None or bundle.declaration.backup is None:
         return []
-    return [ApplicationBackup(node, bundle, id_) for id_ in bundle.declaration.backup.sets]
+    # The mesh comes first, because its backup holds the passwords of the others.
+    mesh = [MeshBackup(node, bundle)] if is_vault(bundle.verified.trusted.root, node.name) else []
+    return [*mesh, *(ApplicationBackup(node, bundle, id_) for id_ in bundle.declaration.backup.sets)]
 
 
 def start_worker() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from gitmesh.core.model.transfer import Endpoint, Storage, Transfer
+from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.data.drivers.base import NotYetError, PartContext, SourceDriver, TargetDriver, TransferError
 from gitmesh.host.data.drivers.cluster import ClusterTarget
 from gitmesh.host.data.drivers.database import Database, database_at
@@ -22,6 +23,8 @@ from gitmesh.host.runtimes.images import image_exists
 def source_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -> SourceDriver | None:
     """Return the driver that exports the part, or None if its target reads the data itself."""
     match context.part.source.kind:
+        case Storage.POINT:
+            return PointSource(context, bundle)
         case Storage.DIRECTORY:
             return DirectorySource(context, node.applied_declaration(context.transfer.writer))
         case Storage.DATABASE:

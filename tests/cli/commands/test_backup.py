@@ -19,6 +19,7 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import DAY
 from gitmesh.core.model.condition import Reason
 from gitmesh.host.backup.state import SCRATCH
+from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.host.pull.metrics import write_metrics
 from gitmesh.trust.declaration_bytes import read_declaration
 from tests.host.backup.storage_servers import PASSWORD, USER, rest_storage
@@ -68,8 +69,9 @@ def declared(world: World, node: str) -> Any:
 
 
 @pytest.fixture
-def notes(tmp_path: Path) -> Iterator[World]:
+def notes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     """A mesh with one application, whose backups are enabled but not pulled yet."""
+    monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})  # slow, and tested in test_recover.py
     world = World.begin(tmp_path / "world", int(time.time()))
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
     world.write("modules/notes/module.yaml", MODULE)

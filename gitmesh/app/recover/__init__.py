@@ -1,0 +1,1 @@
+"""Rebuild a lost mesh from its backups."""

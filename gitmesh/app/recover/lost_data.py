@@ -1,0 +1,93 @@
+"""Decide how each assignment gets back the data that was on lost nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from msgspec import Struct
+
+from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.move import move_assignment
+from gitmesh.app.workspace.restore_request import data_nodes, next_request, put_restore_request, saved_data
+from gitmesh.app.workspace.save_edits import Changes
+from gitmesh.core.model.backup import Point
+from gitmesh.core.resolve.backups import SQL_ADAPTERS, is_application
+
+
+class LostService(Struct, frozen=True, kw_only=True):
+    """An assignment that lost its node or data, and will run as `target`.
+
+    `fresh` requirements start empty. `missing` ones have no backup, and wait for the operator's decision.
+    """
+
+    id: str
+    target: str
+    point: Point | None = None
+    parts: tuple[str, ...] = ()
+    request: int = 0
+    fresh: tuple[str, ...] = ()
+    missing: tuple[str, ...] = ()
+    stranded: bool = False
+    """Whether it stays on its lost node, because the new node has the module or a spread defines it."""
+
+
+def plan_lost_services(
+    checkout: Checkout, node: str, lost: Collection[str], newest_point: Callable[[str], Point | None]
+) -> Iterator[LostService]:
+    """Yield the affected assignments if `node` gets a new machine that takes over from the `lost` nodes."""
+    mesh, gone = checkout.mesh, {node, *lost}
+    taken = set(mesh.assignments)
+    for id_, each in sorted(mesh.assignments.items()):
+        target = f"{each.module}@{node}" if each.node in lost else id_
+        if target != id_ and (target in taken or each.spread):
+            yield LostService(id=id_, target=id_, stranded=True)
+            continue
+        taken.add(target)
+        module = mesh.modules[each.module]
+        data = [name for name, at in data_nodes(checkout, id_).items() if at in gone]
+        if "mesh-vault" in each.holds or not (data or target != id_):
+            continue
+        # An SQL server is refilled by its applications' restores.
+        adapters = {one.provisioner.adapter for one in module.provides.values() if one.provisioner}
+        has_backups = is_application(mesh, id_) and adapters.isdisjoint(SQL_ADAPTERS)
+        point = newest_point(id_) if data and has_backups else None
+        parts = tuple(saved_data(checkout, id_, point)) if point else ()
+        empty = tuple(name for name in data if name not in parts)
+        is_disposable = not has_backups or "mesh-edge" in each.holds
+        yield LostService(
+            id=id_,
+            target=target,
+            point=point if len(empty) < len(data) else None,
+            parts=parts,
+            request=next_request(checkout, id_),
+            fresh=empty if is_disposable else (),
+            missing=() if is_disposable else empty,
+        )
+
+
+def clear_confirmations(checkout: Checkout, services: Sequence[LostService]) -> Changes:
+    """Return the changes that drop used `fresh` entries, so that a later commit can set them again."""
+    changes = {}
+    for each in services:
+        if each.fresh and checkout.mesh.assignments[each.id].fresh:
+            draft, _ = open_assignment(checkout, each.id)
+            draft.drop(["fresh"])
+            changes[draft.path] = draft.blob
+    return changes
+
+
+def restore_services(checkout: Checkout, services: Sequence[LostService]) -> Changes:
+    """Return the changes that move and restore the services; none once they are applied."""
+    after = checkout
+    for each in services:
+        if each.target not in after.mesh.assignments:
+            after = after.with_files(move_assignment(after, each.id, each.target).changes)
+        if each.point or each.fresh:
+            draft, _ = open_assignment(after, each.target)
+            for name in each.fresh:
+                draft.add("fresh", name)
+            if each.point:
+                put_restore_request(draft, each.point, each.request, each.parts)
+            after = draft.after()
+    return checkout.differing({**dict.fromkeys(checkout.files), **after.files})

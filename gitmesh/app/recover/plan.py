@@ -1,0 +1,235 @@
+"""Check the new machine, clone the mesh from its backup, and plan the recovery."""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.keys.next_root import load_signer
+from gitmesh.app.nodes.access import HERE, Route, route_to
+from gitmesh.app.nodes.install import Obstacle, installation_steps, machine_obstacles, refuse_obstacles
+from gitmesh.app.nodes.preflight import FirstMachine, machine_conflicts, ssh_address, survey_first_node
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.recover.backups import BackupReader
+from gitmesh.app.recover.lost_data import LostService, plan_lost_services
+from gitmesh.app.start import check_formats
+from gitmesh.app.workspace.arguments import check_node_exists
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.ids import node_of
+from gitmesh.deploy.remote_state import newest_root
+from gitmesh.host.backup.restic import BackupError, BackupStorage
+from gitmesh.host.node.installation import NODE_FILE
+from gitmesh.repo.git.objects import read_files
+from gitmesh.trust.keys import AgeKey, read_key
+from gitmesh.trust.sshsig import raw_key
+from gitmesh.vault.mailbox import BACKUP
+from gitmesh.vault.mesh_archive import BUNDLE
+from gitmesh.vault.sops import SopsReadError
+
+JOURNAL, SAVED_BUNDLE = ".git/gitmesh-recovery.json", f".git/{BUNDLE}"
+GUIDE = "docs/how-to/disaster-recovery.md"
+
+
+class RecoverOptions(Struct, frozen=True, kw_only=True):
+    """The options of `gitmesh recover`."""
+
+    url: str
+    host: str
+    keys: Sequence[Path]
+    recovery_key: Path
+    lost: Sequence[str] = ()
+    public: str | None = None
+    address: str | None = None
+    folder: Path | None = None
+    root_sha256: str = ""
+
+    def __post_init__(self) -> None:
+        if self.host == HERE:
+            raise UsageError(
+                "HOST must be root@ADDRESS\nrun this on your own computer, which has the root key"
+            )
+        check_formats({"HOST": self.host, "--public": self.public, "--address": self.address})
+
+
+class RecoveryPlan(Struct, kw_only=True):
+    """What a recovery does, and the stages that are `done`. It is saved in the clone until the end.
+
+    `node` is the vault's node, and `epoch` that of its lost keys. `taken` is the time of the mesh's backup.
+    """
+
+    url: str
+    host: str
+    public: str
+    port: str
+    address: str | None
+    node: str
+    epoch: int
+    taken: int
+    hosts_git: bool
+    is_controller: bool
+    lost: tuple[str, ...]
+    survivors: tuple[str, ...]
+    services: tuple[LostService, ...]
+    done: list[str] = []
+    proposal: str = ""
+    """The pull request that the current stage waits for."""
+
+    def save(self, folder: Path) -> None:
+        fsops.write(folder / JOURNAL, msgspec.json.encode(self))
+
+    def machine(self, checkout: Checkout) -> FirstMachine:
+        """Return the new machine's settings for the steps shared with `gitmesh start`."""
+        return FirstMachine(
+            domain="",
+            name=checkout.mesh.name,
+            node=self.node,
+            host=self.host,
+            public=self.public,
+            port=self.port,
+            address=self.address,
+            email="",
+            folder=checkout.folder,
+            keys=Path(),
+        )
+
+
+def find_unfinished(options: RecoverOptions) -> tuple[Path, RecoveryPlan] | None:
+    """Return the clone and plan of an interrupted recovery onto the same machine, if there is one."""
+    for folder in [options.folder] if options.folder else [Path(), *sorted(Path().iterdir())]:
+        with suppress(OSError):
+            plan = msgspec.json.decode((folder / JOURNAL).read_bytes(), type=RecoveryPlan)
+            if (plan.url, plan.host) != (options.url, options.host):
+                continue
+            if set(options.lost) - {plan.node} != set(plan.lost):
+                raise UsageError(
+                    f"the recovery in {folder} was started with other --lost nodes\n"
+                    "finish it with the original options, then use `gitmesh node replace` for further nodes"
+                )
+            return folder.resolve(), plan
+    return None
+
+
+def prepare_recovery(
+    options: RecoverOptions,
+    storage: BackupStorage,
+    on_step: StepCallback,
+    confirm: Callable[[Path, RecoveryPlan], None],
+) -> tuple[Path, RecoveryPlan]:
+    """Install gitmesh on the machine, and return a new clone and its plan unless `confirm` raises."""
+    read_key(options.recovery_key, AgeKey)
+    root_keys = [load_signer(each).public_text for each in options.keys]
+    if options.folder and options.folder.exists():
+        raise UsageError(f"{options.folder} already exists\npass a new --folder")
+    survey = survey_first_node(options.host, "")
+    obstacles = [*machine_obstacles(survey), *machine_conflicts(survey)]
+    if any(map(survey.one, ("root", "keys", "data", "undone"))):
+        fix = "use a fresh machine; to continue a recovery, pass its --folder"
+        obstacles.append(Obstacle("the machine already has the keys or data of a mesh", fix))
+    refuse_obstacles(obstacles)
+    run_steps(installation_steps(survey), on_step)
+    reader = BackupReader(storage, options.recovery_key, options.host)
+    parent = options.folder.parent if options.folder else Path()
+    with tempfile.TemporaryDirectory(prefix=".gitmesh-", dir=parent) as scratch:
+        clone = Path(scratch, "clone").resolve()
+        try:
+            taken = reader.fetch_mesh(clone.with_name(BUNDLE), options.root_sha256, root_keys).issued
+            checkout = _clone_backup(clone, options.lost)
+            if not set(map(raw_key, root_keys)) <= set(
+                map(raw_key, newest_root(checkout.files).root.roles.root.keys)
+            ):
+                raise UsageError("--key is not a current root key of the mesh")
+            plan = _plan(options, checkout, reader, taken, ssh_address(survey))
+        except (BackupError, SopsReadError) as error:
+            raise CommandError(f"cannot read the backups from {options.host}: {error}") from None
+        folder = options.folder or next(
+            each for each in _folder_names(checkout.mesh.name) if not each.exists()
+        )
+        confirm(folder, plan)
+        plan.save(clone)
+        return clone.rename(folder).resolve(), plan
+
+
+def _folder_names(mesh: str) -> Iterator[Path]:
+    yield Path(mesh)
+    yield from (Path(f"{mesh}-{number}") for number in range(2, 1000))
+
+
+def _clone_backup(folder: Path, lost: Sequence[str]) -> Checkout:
+    """Clone the bundle beside `folder`. If the git host survived, also fetch its newer commits."""
+    OperatorClone(folder.parent).git(
+        "clone", "--quiet", "--origin=origin", "--branch=main", BUNDLE, folder.name
+    )
+    folder.with_name(BUNDLE).rename(folder / SAVED_BUNDLE)
+    clone, checkout = OperatorClone(folder), open_mesh(folder)
+    clone.git("fetch", "--quiet", SAVED_BUNDLE, f"{BACKUP}:{BACKUP}")
+    clone.git("remote", "set-url", "origin", checkout.mesh.origin)
+    if _seat_node(checkout, "mesh-git") not in (checkout.mesh.vault, *lost):
+        clone.fast_forward()
+    return open_mesh(folder)
+
+
+def _plan(
+    options: RecoverOptions, checkout: Checkout, reader: BackupReader, taken: int, ssh: tuple[str, str]
+) -> RecoveryPlan:
+    mesh, node = checkout.mesh, newest_root(checkout.files).root.roles.vault.node
+    lost = tuple(sorted(set(options.lost) - {node}))
+    git, controller = (_seat_node(checkout, each) for each in ("mesh-git", "mesh-controller"))
+    if git in lost or controller in lost or git == node != controller:
+        raise RefusedError(f"the lost git host or controller was not on the vault's node {node}\nsee {GUIDE}")
+    if not (mesh.nodes[node].wireguard or options.address):
+        raise UsageError(
+            "the mesh uses your own private network\npass the new machine's address with --address"
+        )
+    for name in (*lost, node):
+        check_node_exists(mesh, name)
+        _refuse_if_running(checkout, name, route_to(name, checkout.folder))
+    store = read_files(checkout.folder / ".git", OperatorClone(checkout.folder).git("rev-parse", BACKUP))
+    services = plan_lost_services(
+        checkout, node, lost, lambda id_: reader.newest_point(store, checkout.record, id_)
+    )
+    active = {name: each.keys for name, each in mesh.nodes.items() if each.keys and each.state != "revoked"}
+    keys = mesh.nodes[node].keys
+    return RecoveryPlan(
+        url=options.url,
+        host=options.host,
+        public=options.public or ssh[0],
+        port=ssh[1],
+        address=options.address,
+        node=node,
+        epoch=keys.epoch if keys else 0,
+        taken=taken,
+        hosts_git=git == node,
+        is_controller=controller == node,
+        lost=lost,
+        survivors=tuple(sorted(active.keys() - {node, *lost})),
+        services=tuple(services),
+    )
+
+
+def _seat_node(checkout: Checkout, seat: str) -> str:
+    return node_of(checkout.resolve()[0].holders.get(seat, ""))
+
+
+def is_node_script(checkout: Checkout, name: str) -> str:
+    """Return shell lines that fail unless the machine is enrolled as this mesh's node `name`."""
+    patterns = (f"^node: ['\"]?{name}['\"]?$", first_root_digest(checkout.folder))
+    return "\n".join(f"grep -qE {shlex.quote(each)} /{NODE_FILE}" for each in patterns)
+
+
+def _refuse_if_running(checkout: Checkout, name: str, route: Route) -> None:
+    """Raise `RefusedError` if a lost node responds, because its services would then run twice."""
+    try:
+        ShellStep(route.host, is_node_script(checkout, name)).run()
+    except CommandError:
+        return
+    raise RefusedError(f"{name} is still running at {route.host}\nshut that machine down permanently first")

@@ -1,0 +1,222 @@
+"""Carry out a recovery plan. Each stage can be repeated, and is skipped once it has completed."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain, with_roles
+from gitmesh.app.keys.node_token import NodeFile
+from gitmesh.app.keys.role_edits import replace_controller_key
+from gitmesh.app.log import warn
+from gitmesh.app.nodes import start_steps
+from gitmesh.app.nodes.access import route_to
+from gitmesh.app.nodes.await_restore import await_restore
+from gitmesh.app.nodes.deploy_keys import update_node_keys
+from gitmesh.app.nodes.preflight import GIT_HOME
+from gitmesh.app.nodes.remote_enrol import enrol_on
+from gitmesh.app.nodes.remote_genesis import generate_remote_keys
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
+from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan, is_node_script
+from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.pull_requests import propose_commits
+from gitmesh.app.workspace.save_edits import write_changes
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.wireguard import endpoint_at, port_of
+from gitmesh.deploy.remote_state import newest_root
+from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.home import ETC, HOME
+from gitmesh.host.node.installation import NODE_FILE
+from gitmesh.repo.yaml.edit import put
+from gitmesh.trust.documents import Root
+
+_TITLE = "Recover the mesh: "
+
+
+class MeshRecovery(Struct, frozen=True):
+    """A recovery in the clone at `folder`. Methods raise `CommandError`, also to wait for other operators."""
+
+    folder: Path
+    plan: RecoveryPlan
+    options: RecoverOptions
+    on_step: StepCallback
+
+    def run(self, minutes: int, on_waiting: Callable[[str], None]) -> None:
+        """Run the remaining stages, and wait up to `minutes` for the services.
+
+        Data is requested in a second deployment: a replaced node treats everything in its first one as lost,
+        which keeps services from starting empty, but also ignores `fresh`.
+        """
+        for name, stage in {
+            "git": self._restore_git,
+            "keys": self._replace_keys,
+            "keys-pushed": self._push_keys,
+            "vault": self._restore_vault,
+            "started": self._start_node,
+            "reconnected": self._reconnect_survivors,
+            "data": self._request_data,
+        }.items():
+            if name not in self.plan.done:
+                stage()
+                self.plan.done.append(name)
+                self.plan.save(self.folder)
+        if minutes:
+            self._announce("Wait until the services are running.")
+            ids = [each.target for each in self.plan.services if not (each.missing or each.stranded)]
+            if not await_restore(self.folder, ids, minutes, on_waiting):
+                raise CommandError(f"main needs approval\nin {self.folder}, run: gitmesh approve")
+        for each in (JOURNAL, SAVED_BUNDLE):
+            fsops.remove(self.folder / each)
+
+    def _restore_git(self) -> None:
+        if not self.plan.hosts_git:
+            return
+        first = self.plan.machine(checkout := self._open())
+        load = (
+            'cd $0; cat > mesh.bundle; git --git-dir=. fetch -q mesh.bundle "refs/*:refs/*"; rm mesh.bundle'
+        )
+        self._run(
+            *start_steps.bare_repo_steps(first),
+            ShellStep(
+                first.host,
+                f"runuser -u git -- sh -ec '{load}' {first.repo}",
+                (self.folder / SAVED_BUNDLE).read_bytes,
+                "Load the backup into the repository.",
+            ),
+            ShellStep(self.folder, f"git remote set-url origin {shlex.quote(start_steps.remote_url(first))}"),
+        )
+        settings = put(put(checkout.files["mesh.yaml"], ["origin"], first.origin), ["mailbox"], first.origin)
+        draft, _ = open_assignment(checkout, checkout.resolve()[0].holders["mesh-git"])
+        draft.put_each("place", {"repo": first.repo, "ssh": f"{GIT_HOME}/.ssh"})
+        write_changes(checkout, {"mesh.yaml": settings, draft.path: draft.blob})
+
+    def _replace_keys(self) -> None:
+        plan, checkout = self.plan, self._open()
+        self._announce(
+            "Generate new keys for the node, the vault and the controller, and sign the trust root."
+        )
+        if not self._has_new_keys(checkout):
+            node = checkout.mesh.nodes[plan.node]
+            entries: dict[str, Json] = {"public": plan.public, "address": plan.address or node.address}
+            if node.wireguard:
+                entries["wireguard"] = {"endpoint": endpoint_at(plan.public, port_of(node.endpoint))}
+            enrol_on(checkout, _revoked(checkout, plan.node).put(entries), plan.host, self.on_step)
+        vault, controller = generate_remote_keys(plan.host, plan.node)
+
+        def edit(root: Root) -> Root:
+            if root.roles.vault.sign != vault.sign:
+                root = with_roles(root, vault=replace(vault, epoch=root.roles.vault.epoch + 1))
+            return replace_controller_key(controller).apply(root) if plan.is_controller else root
+
+        checkout = self._open()
+        if (pending := load_root_chain(checkout).pending) and pending.root.roles.vault.sign != vault.sign:
+            warn(
+                f"warning: dropped the unfinished trust change in {pending.path}, to avoid signing it unseen"
+            )
+            write_changes(checkout, {pending.path: None})
+        files = {each.path: each.blob for each in (_revoked(checkout, name) for name in plan.lost)}
+        changes = {**files, **clear_confirmations(checkout, plan.services)}
+        change_root(self._open(), RootEdit(edit, changes), RootSigning(self.options.keys))
+        if load_root_chain(self._open()).pending:
+            raise CommandError(
+                f"the trust root needs more signatures\nin {self.folder}, run: gitmesh trust sign --key FILE"
+            )
+
+    def _push_keys(self) -> None:
+        if self.plan.proposal:
+            OperatorClone(self.folder).fast_forward()
+            if not self._has_new_keys(self._open()):
+                raise CommandError(self.plan.proposal)
+        self._push(f"replace {self.plan.node}")
+
+    def _restore_vault(self) -> None:
+        plan, checkout = self.plan, self._open()
+        if plan.hosts_git:
+            self._run(start_steps.authorize_node_step(plan.machine(checkout)))
+        for node in (plan.node, *plan.lost):
+            for line in update_node_keys(self.folder, node):
+                warn(line)
+        self._run(start_steps.recover_vault_step(plan.host, self.options.recovery_key))
+        if plan.hosts_git:
+            self._run(ShellStep(plan.host, "gitmesh deploy --restored", purpose="Deploy the new keys."))
+
+    def _start_node(self) -> None:
+        if self.plan.is_controller:
+            self._run(ShellStep(self.plan.host, "gitmesh deploy"))
+        checkout = self._open().fetched()
+        if not self._has_new_keys(open_mesh(self.folder, checkout.deployed_commit())):
+            approve = f"gitmesh approve{' --restored' * self.plan.hosts_git} --key FILE"
+            fix = "gitmesh status" if newest_root(checkout.files).root.roles.merges else approve
+            raise CommandError(f"the new keys are not deployed yet\nin {self.folder}, run: {fix}")
+        if self.plan.hosts_git:
+            self._run(start_steps.deploy_on_push_step(self.plan.machine(checkout)))
+        # The status command succeeds only once the node has accepted the deployment.
+        self._run(ShellStep(self.plan.host, f"systemctl start {SERVICE} || true\ngitmesh vault status"))
+
+    def _request_data(self) -> None:
+        self._announce("Request the restore of the lost applications.")
+        OperatorClone(self.folder).fast_forward("")
+        checkout = self._open()
+        write_changes(checkout, restore_services(checkout, self.plan.services))
+        self._push("restore the lost data")
+        if self.plan.is_controller:  # its job waits for a directory that this deployment creates
+            self._run(ShellStep(self.plan.host, "gitmesh deploy"))
+            if not newest_root(checkout.files).root.roles.merges:
+                checkout = self._open().fetched()
+                if restore_services(open_mesh(self.folder, checkout.deployed_commit()), self.plan.services):
+                    raise CommandError(f"the restore needs approval\nin {self.folder}, run: gitmesh approve")
+
+    def _reconnect_survivors(self) -> None:
+        for node in self.plan.survivors if self.plan.hosts_git else ():
+            self._reconnect(node)
+
+    def _reconnect(self, node: str) -> None:
+        """Point a surviving node at the new git host, which may have the old one's name."""
+        checkout, plan = self._open(), self.plan
+        known_as = plan.public if plan.port == "22" else f"[{plan.public}]:{plan.port}"
+        expression = rf"s,^(origin|mailbox):.*,\1: '{checkout.mesh.origin}',"
+        script = (
+            f"{is_node_script(checkout, node)}\n"
+            f"ssh-keygen -f /{ETC}/known_hosts -R {shlex.quote(known_as)} || true\n"
+            f'flock /{HOME} sed -Ei "{expression}" /{NODE_FILE}'
+        )
+        try:
+            self._run(ShellStep(route_to(node, self.folder).host, script, purpose=f"Reconnect {node}."))
+        except CommandError:
+            warn(f"warning: could not reconnect {node}\n  run the commands above on it as root")
+
+    def _push(self, subject: str) -> None:
+        clone = OperatorClone(self.folder)
+        if clone.git("status", "--porcelain"):
+            clone.commit(_TITLE + subject, ["."])
+        if clone.unpushed() and not clone.push():
+            proposal = propose_commits(clone, _TITLE + subject)
+            self.plan.proposal = f"main is protected, so merge this change first\n{proposal.describe()}"
+            self.plan.save(self.folder)
+            raise CommandError(self.plan.proposal)
+
+    def _has_new_keys(self, checkout: Checkout) -> bool:
+        keys = checkout.mesh.nodes[self.plan.node].keys
+        return keys is not None and keys.epoch > self.plan.epoch
+
+    def _open(self) -> Checkout:
+        return open_mesh(self.folder)
+
+    def _run(self, *steps: ShellStep) -> None:
+        run_steps(steps, self.on_step)
+
+    def _announce(self, purpose: str) -> None:
+        self.on_step(ShellStep(self.folder, "", purpose=purpose))
+
+
+def _revoked(checkout: Checkout, node: str) -> NodeFile:
+    return NodeFile(node, checkout.files[f"nodes/{node}.yaml"]).put({"state": "revoked"})

@@ -1,0 +1,97 @@
+"""Write the request to restore an application from a restore point."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.save_edits import Changes, edit_errors
+from gitmesh.core.model.backup import Point
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Container, Module
+from gitmesh.core.resolve.backups import exclusions, sql_requirements
+from gitmesh.repo.git.log import is_ancestor
+from gitmesh.repo.git.run import RepoError
+from gitmesh.repo.load.override import OVERRIDE
+from gitmesh.repo.yaml.edit import put
+
+_KEEP_IMAGES = "to restore the data for the current images, pass --keep-images"
+
+
+def next_request(checkout: Checkout, id_: str) -> int:
+    """Return a request number that the assignment has not used."""
+    current, record = checkout.mesh.assignments[id_].restore, checkout.record
+    return max(current.request if current else 0, record.restored.get(record.of(id_).as_, 0)) + 1
+
+
+def put_restore_request(draft: AssignmentDraft, point: Point, request: int, parts: Sequence[str]) -> None:
+    taken = f"{datetime.fromtimestamp(point.time, UTC):%FT%TZ}"
+    selected = {"point": point.id, "generation": point.generation, "taken": taken}
+    draft.put(["restore"], {**selected, "only": list(parts), "request": request})
+
+
+def data_nodes(checkout: Checkout, id_: str) -> dict[str, str]:
+    """Return the node of each deployed directory and SQL database of the assignment, by requirement."""
+    mesh, entry = checkout.mesh, checkout.record.of(id_)
+    needs = mesh.modules[module_of(id_)].requires.values()
+    found = {
+        each.name: node_of(id_)
+        for each in needs
+        if each.contract == "directory" and each.name in entry.places
+    }
+    return found | {
+        name: node_of(entry.providers[name]) for name in sql_requirements(mesh, checkout.record, id_)
+    }
+
+
+def saved_data(checkout: Checkout, id_: str, point: Point) -> list[str]:
+    """Return the requirements to restore: those that existed at the point's commit and are not excluded."""
+    mesh, name = checkout.mesh, module_of(id_)
+    before, needs = _module_at(checkout, name, point) or mesh.modules[name], mesh.modules[name].requires
+    known = (
+        each
+        for each in data_nodes(checkout, id_)
+        if each in needs and {each, needs[each].was} & before.requires.keys()
+    )
+    return [each for each in known if exclusions(mesh, id_, each) is not None]
+
+
+def _module_at(checkout: Checkout, name: str, point: Point) -> Module | None:
+    if re.fullmatch(r"[0-9a-f]{40}", point.commit):  # a node reported it
+        with suppress(RepoError):
+            if is_ancestor(checkout.folder, point.commit, "HEAD"):
+                return open_mesh(checkout.folder, point.commit).mesh.modules.get(name)
+    return None
+
+
+def reset_images(checkout: Checkout, name: str, point: Point) -> Changes:
+    """Return the changes that give a module the images that wrote the point's data. Raises CommandError."""
+    if (module := _module_at(checkout, name, point)) is None:
+        raise CommandError(f"main's history has no `{name}` at the restore point's commit\n{_KEEP_IMAGES}")
+    before = _own_images(module)
+    path = f"modules/{name}/module.yaml"
+    path = path if path in checkout.files else f"modules/{name}/{OVERRIDE}"
+    blob = original = checkout.files.get(path, b"")
+    for keys, current in _own_images(checkout.mesh.modules[name]).items():
+        if (old := before.get(keys, current)).image != current.image:
+            with edit_errors(path):
+                blob = put(blob, [*keys, "image"], old.image)
+                if old.upgrade and old.upgrade.version:
+                    blob = put(blob, [*keys, "upgrade", "version"], old.upgrade.version)
+    if blob != original and checkout.assignments_of(name)[1:]:
+        raise CommandError(
+            f"the restore point has other images, but several nodes run `{name}`\n{_KEEP_IMAGES}"
+        )
+    return {} if blob == original else {path: blob}
+
+
+def _own_images(module: Module) -> dict[tuple[str, str], Container]:
+    """Return the containers and jobs that do not inherit their image, by their keys in the definition."""
+    runs = {("containers", name): each for name, each in module.containers.items()}
+    runs |= {("jobs", name): each.spec for name, each in module.jobs.items()}
+    return {keys: each for keys, each in runs.items() if each.place("image") == each.at.child("image")}

@@ -1,0 +1,148 @@
+"""`gitmesh recover`: rebuild a lost mesh from its backups on a fresh machine."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from collections.abc import Iterator
+from contextlib import nullcontext, redirect_stdout
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.cli.commands.backup import host_key_option, prompt_for_secret, storage_key_option
+from gitmesh.cli.options import format_option, wait_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import confirm, is_interactive
+from gitmesh.report.safe import safe
+
+if TYPE_CHECKING:
+    from gitmesh.app.recover.plan import RecoveryPlan
+
+_KEY_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> None:
+    """Act as the new machine's end of `BackupReader`."""
+    if wanted and not context.resilient_parsing:
+        from gitmesh.app.recover.backups import answer_restic_request
+
+        click.echo(answer_restic_request(sys.stdin.buffer.read()))
+        context.exit()
+
+
+@click.command(
+    epilog="Example: gitmesh recover s3:https://s3.example.org/hellas root@203.0.113.21 "
+    "--key root.key --recovery-key recovery.age"
+)
+@click.argument("url")
+@click.argument("host")
+@click.option("--key", "keys", type=_KEY_FILE, multiple=True, required=True, help="A root key. Repeatable.")
+@click.option("--recovery-key", type=_KEY_FILE, required=True, help="The recovery key, recovery.age.")
+@click.option(
+    "--lost",
+    metavar="NODE",
+    multiple=True,
+    help="Another lost node, whose services move to HOST. Repeatable.",
+)
+@storage_key_option
+@host_key_option
+@click.option("--public", help="The machine's public host name or address. Default: taken from HOST.")
+@click.option("--address", help="The machine's address, if the mesh uses your own private network.")
+@click.option(
+    "--folder", type=click.Path(path_type=Path), help="The folder for the new clone. Default: ./MESH."
+)
+@click.option(
+    "--root-sha256",
+    metavar="HEX",
+    default="",
+    help="The first trust root's digest, if your key never signed a trust root.",
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@wait_option
+@click.option(
+    "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
+)
+@format_option
+def recover(
+    storage_key: Path | None, host_key: str | None, yes: bool, wait: int, form: str, **settings: Any
+) -> None:
+    """Rebuild a lost mesh from its backups.
+
+    URL is the location passed to `gitmesh backup enable`. HOST is a fresh Debian 12 or 13 machine, at any
+    address, that accepts root logins over SSH. It replaces the vault's node. You do not need the old clone.
+
+    Installs gitmesh, verifies the backup, lists the restore points and asks for confirmation. Then restores
+    git and the vault under new keys, restores the applications that lost data, and reconnects other nodes.
+
+    Run the command again to continue after an interruption, a pull request or an approval.
+    """
+    from gitmesh.app.backup.storage import check_storage_url, find_host_key, read_credential
+    from gitmesh.app.recover.plan import RecoverOptions, find_unfinished, prepare_recovery
+    from gitmesh.app.recover.stages import MeshRecovery
+    from gitmesh.cli.output.node_setup import print_step
+    from gitmesh.host.backup.restic import BackupStorage
+
+    def review(folder: Path, plan: RecoveryPlan) -> None:
+        click.echo("\n".join(map(safe, _describe(folder, plan))))
+        if not (
+            yes or confirm("Are the lost machines permanently off?", UsageError("pass --yes to confirm"))
+        ):
+            raise CommandError("nothing was recovered")
+
+    with report_errors_as(form), redirect_stdout(sys.stderr) if form == "json" else nullcontext():
+        options = RecoverOptions(**settings)
+        check_storage_url(url := options.url)
+        if not (started := find_unfinished(options)):
+            credential = read_credential(url, storage_key, prompt_for_secret if is_interactive() else None)
+            storage = BackupStorage(url, credential, host_key or find_host_key(url))
+            started = prepare_recovery(options, storage, print_step, review)
+        folder, plan = started
+        try:
+            MeshRecovery(folder, plan, options, print_step).run(
+                wait, lambda why: click.echo(safe(f"waiting: {why}"))
+            )
+        except (CommandError, KeyboardInterrupt):
+            click.echo("\nthe recovery is not finished; run the same command again to continue", err=True)
+            raise
+    steps = list(_next_steps(folder, plan))
+    if form == "json":
+        points = {each.target: each.point.id for each in plan.services if each.point}
+        click.echo(
+            json.dumps({"v": 1, "folder": str(folder), "node": plan.node, "points": points, "next": steps})
+        )
+    else:
+        click.echo("\n  ".join([f"\n{plan.node} now runs on {plan.public}. Next:", *map(safe, steps)]))
+
+
+def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
+    from gitmesh.report.wording import in_utc
+
+    yield ""
+    yield f"Verified the mesh's backup of {in_utc(plan.taken)}. Its clone will be {folder}."
+    yield f"{plan.public} replaces {', '.join((plan.node, *plan.lost))}, whose old keys stop working."
+    for each in plan.services:
+        actions = {
+            f"moves to {plan.node}": each.target != each.id,
+            f"returns to {in_utc(each.point.time if each.point else 0)}": each.point,
+            f"starts with empty {', '.join(each.fresh)}": each.fresh,
+            f"has NO BACKUP of {', '.join(each.missing)}": each.missing,
+            "needs another machine": each.stranded,
+        }
+        yield f"  {each.id} {' and '.join(text for text, applies in actions.items() if applies)}"
+    if plan.survivors:
+        yield f"These nodes are kept: {', '.join(plan.survivors)}. If one is gone too, pass --lost NODE."
+
+
+def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
+    yield f"point the DNS records of the lost machines to {plan.public}"
+    yield f"cd {shlex.quote(str(folder))} && gitmesh status"
+    for each in plan.services:
+        module, _, node = each.target.partition("@")
+        if each.stranded:
+            yield f"gitmesh node replace {node} --on root@HOST  # then push, and restore {each.id}"
+        for name in each.missing:
+            yield f"gitmesh assign {module} {node} --fresh {name}  # unless you have your own copy"
