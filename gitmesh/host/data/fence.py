@@ -69,7 +69,7 @@ def resume_writers(root: RootDir, transfer: Transfer) -> None:
 
 
 def retire_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) -> None:
-    """Lift a completed transfer's fence, after deleting the units that would use the old data.
+    """Lift a completed transfer's fence, after deleting the files that would use the old data.
 
     The old version is forgotten, so no rollback returns to it. The caller must hold the node's lock.
     """
@@ -80,8 +80,9 @@ def retire_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) 
     assignments = dict(applied.assignments)
     for id_ in assignments.keys() & writers:
         old = assignments[id_]
-        files = {path: mark for path, mark in old.files.items() if unit_name_of_file(path) not in fence.units}
-        for path in old.files.keys() - files.keys():
+        # A blank fingerprint makes the next apply rewrite or prune the file without reporting drift.
+        deleted = {path: "" for path in old.files if unit_name_of_file(path) in ("", *fence.units)}
+        for path in deleted:
             root.remove(path)
         places = {each.name: each.target.location for each in transfer.parts if id_ == transfer.assignment}
         directories = {
@@ -89,7 +90,7 @@ def retire_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) 
             for name, each in old.directories.items()
             if name in places or name.partition("/")[0] not in places
         }
-        assignments[id_] = AppliedAssignment(APPLIED, files=files, directories=directories)
+        assignments[id_] = AppliedAssignment(APPLIED, files={**old.files, **deleted}, directories=directories)
     state.save_applied(replace(applied, assignments=assignments))
     state.save_run_histories({id_: each for id_, each in state.run_histories().items() if id_ not in writers})
     if any(each.source.kind is Storage.POINT for each in transfer.parts):

@@ -172,6 +172,8 @@ class _TransferWorker:
             has_data = executor.incoming or executor.outgoing
             if step.phase is Phase.OFFERED and has_data and has_systemd(self._root.path):
                 install_package("rsync")
+            elif step.phase is Phase.STOPPED:
+                self._serve()  # after a reboot
             elif copies and executor.outgoing:
                 self._serve()  # let the peers copy at the same time
                 self._publish()
