@@ -107,14 +107,13 @@ def check_moved(house: RecipeRunner) -> None:
     declared = house.world.deployed()
     assert b"gitea@delphi" in declared["nodes/delphi/declaration.json"]
     assert b'"gitea_athens"' in declared["nodes/delphi/declaration.json"], "it keeps its identity"
-    assert b"gitea@athens" not in declared["nodes/athens/declaration.json"]
+    assert transfer_targets(house) == {"data": "delphi", "config": "delphi"}
 
-    def waits_for(tip: str) -> set[str]:
-        said = json.loads(git(house.world.bare, "show", f"{tip}:nodes/delphi/declaration.json"))
-        directories = said["assignments"]["gitea@delphi"]["directories"]
-        return {name for name, each in directories.items() if "moving" in each}
 
-    assert (waits_for("deploy~1"), waits_for("deploy")) == ({"data", "config"}, set())
+def transfer_targets(house: RecipeRunner) -> dict[str, str]:
+    """Return the target node of each part of the transfer that athens takes part in."""
+    (transfer,) = json.loads(house.world.deployed()["nodes/athens/declaration.json"])["transfers"].values()
+    return {part["name"]: part["target"]["node"] for part in transfer["parts"]}
 
 
 def check_upgraded(house: RecipeRunner) -> None:
@@ -139,11 +138,7 @@ def check_reindexed(house: RecipeRunner) -> None:
 
 
 def check_provider_changed(house: RecipeRunner) -> None:
-    before = json.loads(git(house.world.bare, "show", "deploy~1:nodes/athens/declaration.json"))
-    gitea = before["assignments"]["gitea@athens"]
-    assert gitea["moving"] == {"database": "postgres@sparta"}
-    assert re.search("pg_dump [^|]* gitea_athens", gitea["bring"]["database"])
-    assert b'"moving"' not in house.world.deployed()["nodes/athens/declaration.json"]
+    assert transfer_targets(house) == {"database": "delphi"}
 
 
 def check_renamed(house: RecipeRunner) -> None:

@@ -199,18 +199,14 @@ def test_unhealthy_change_is_rolled_back(house: LabMesh, site: Site) -> None:
 
 
 @pytest.mark.rule("G8")
-def test_a_directory_that_is_placed_elsewhere_waits_for_its_data(house: LabMesh, site: Site) -> None:
-    """The service stays stopped until the operator runs the command that status prints."""
+def test_a_directory_that_is_placed_elsewhere_takes_its_data_along(house: LabMesh, site: Site) -> None:
     sparta = house.lab["sparta"]
     house.sh("gitmesh place postgres@sparta data /srv/postgres")
     house.deploy("a new disk")
-    house.until("it says what to do", lambda: "mv -T" in house.why("postgres@sparta"))
-    assert not house.runs("sparta", POSTGRES)
-    command = house.why("postgres@sparta").partition("then run: ")[2]
-    sparta.shell(command)
+    house.until("it runs there", (sparta.files / "srv/postgres/pgdata/postmaster.pid").exists)
     site.comes_back("on-a-new-disk")
     assert (sparta.files / "srv/postgres/pgdata/PG_VERSION").exists()
-    assert not (sparta.files / "var/lib/mesh/postgres/data").exists()
+    assert (sparta.files / "var/lib/mesh/postgres/data/pgdata/PG_VERSION").exists()
 
 
 @pytest.mark.rule("B14", "G8")
@@ -220,11 +216,7 @@ def test_a_site_moves_to_another_node_with_its_database(house: LabMesh, site: Si
     (house.lab[FIRST_NODE].files / data / "repository").write_text("kept\n")
     house.sh("gitmesh move gitea@delphi athens")
     house.deploy("gitea moves")
-    house.until("it waits for its data", lambda: "--moved data" in house.why("gitea@athens"))
-    assert not house.runs("athens", GITEA)
-    house.sh("tar -C /var/lib/mesh/gitea -c . | ssh root@athens tar -C /var/lib/mesh/gitea -x")
-    house.sh("git fetch && gitmesh assign gitea athens --moved data --moved config")
-    house.deploy("its data is there")
+    house.until("it runs there", lambda: house.runs("athens", GITEA))
     site.comes_back("moved")
     assert (house.lab["athens"].files / data / "repository").read_text() == "kept\n"
     house.until("it left", lambda: not house.runs(FIRST_NODE, GITEA))

@@ -1,6 +1,7 @@
-"""Move data from a laptop that cannot resolve node names, between nodes without mutual SSH access.
+"""Copy data from a laptop that cannot resolve node names, between nodes without mutual SSH access.
 
-The tests share state and run in order. Commands printed by status run in dash, which has no pipefail.
+The mesh uses the 0.2.0 formats, in which moves are manual. The tests share state and run in order. Commands
+printed by status run in dash, which has no pipefail.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ INIT = f"""\
 gitmesh init hellas --name hellas --domain example.org --forge bare --origin {ORIGIN} --approve merge \
     --node delphi --address {MESH}.13
 cd hellas && git init --object-format=sha1 -b main && git remote add origin {ORIGIN}
+sed -i "s/^gitmesh: .*/gitmesh: '0.2.0'/" mesh.yaml
 gitmesh genesis
 gitmesh node add delphi --on .
 gitmesh assign gitmesh-git delphi --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh
