@@ -20,10 +20,10 @@ from gitmesh.core.data.receipts import lost_nodes, pending_restore
 from gitmesh.core.data.record_format import orphan_at, read_datasets, write_datasets
 from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.data.unassigned import is_same_path
-from gitmesh.core.model.database_images import POSTGRESQL, database_from_image
+from gitmesh.core.model.database_images import POSTGRESQL
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.image_versions import compare_versions
+from gitmesh.core.model.image_versions import compare_versions, repository
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record, RecordedTransfer
@@ -275,8 +275,10 @@ def _upgradable_cluster(
     if len(changes) != 1:
         return None
     (change,) = changes
+    # Mirrors keep the last part of the name. The node checks the image itself before anything stops.
+    known = {each.rpartition("/")[2] for each in POSTGRESQL.repositories}
     if (
-        database_from_image(change.container.image) is not POSTGRESQL
+        repository(change.container.image).rpartition("/")[2] not in known
         or compare_versions(change.old, change.new) > 0
     ):
         return None
