@@ -173,7 +173,9 @@ class DirectoryTarget(Struct, frozen=True):
         is_own = replace(found, begun=marker.begun) == marker if found else not source.is_live
         if entries and not is_own and (found or holds_anything(root, location, subs)):
             raise TransferError(f"{shown} holds other data; move that data away, or revert the commit")
-        is_local = source.is_live and source.node == self.declaration.node
+        is_local = (
+            source.is_live and source.node == self.declaration.node and source != self.context.part.target
+        )
         if is_local and entries and Path(shown).samefile(root.shown(source.location)):
             raise TransferError(f"{shown} is the same directory as {source.location}; revert the commit")
         for name in (*entries, *subs):
