@@ -220,5 +220,5 @@ def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:
         "schemas/mesh.json",
     ):
         texts[path] = (PROJECT / path).read_text()
-    advice = re.compile(r"[Dd]isable\s+Actions|Actions\s+disabled")
+    advice = re.compile(r"[Dd]isable\s+Actions|Actions\s+disabled|CI\s+is\s+disabled")
     assert [name for name, text in texts.items() if not advice.search(text)] == []
