@@ -31,7 +31,7 @@ def put(file: Path, text: str) -> Path:
 
 
 def test_restore_needs_a_complete_backup_and_overwrites_nothing(tmp_path: Path) -> None:
-    (block,) = recipes()["Restore the first node"]
+    (block,) = recipes()["Restore a tar archive of the first node"]
     rows = put(tmp_path / "var/lib/mesh/postgres/data/rows", "older")
     subprocess.run(["tar", "-czf", "first.tar.gz", "var"], cwd=tmp_path, check=True)
     rows.write_text("today")

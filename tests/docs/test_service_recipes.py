@@ -205,12 +205,13 @@ RECIPE_CHECKS: dict[str, Callable[[RecipeRunner], None]] = {
 
 
 def test_each_section_is_run() -> None:
-    """The recipes listed here run in tests/lab/test_quick_start.py and tests/years/test_key_checks.py."""
+    """The recipes listed here run in tests/lab and tests/years/test_key_checks.py."""
     assert SECTIONS.keys() - RECIPE_CHECKS.keys() - {CHANGE, VAULT, ALL_RESTORED, *RECIPE_TESTS} == {
         "Recover a key that was replaced by mistake",
         "Add an application",
         "Upgrade gitmesh",
-        "Back up the first node",
+        "Restore a tar archive of the first node",
+        "Recover with plain restic",
         "Restore the first node",
         "Replace a node",
     }

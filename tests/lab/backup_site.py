@@ -6,7 +6,6 @@ To try gitmesh on them, run `python -m tests.lab.backup_site FOLDER` as root. Un
 
 from __future__ import annotations
 
-import json
 import shlex
 import sys
 import time
@@ -14,41 +13,28 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.host.backup.storage_servers import PASSWORD, USER, WEED, seaweedfs_command
 from tests.lab.enclosure import ENVIRONMENT
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
 from tests.lab.test_quick_start import LAPTOP, boot_machines
-from tests.real import PROJECT, require
+from tests.real import require
 
 SPARES = ("corinth", "thebes", "argos")
 STORAGE = f"s3:http://{MESH}.1:8333/backups"
 CREDENTIAL = "/root/storage.key"
 """The laptop's file with the storage credential."""
-_ACCESS_KEY, _SECRET_KEY = "lab", "GMCANARY-storage-key"
-_WEED = PROJECT / ".venv/forge/bin/weed"
 
 
 @contextmanager
 def backup_site(folder: Path) -> Iterator[Lab]:
     """Boot the machines, and start SeaweedFS beside the lab's registry."""
-    require(_WEED.exists(), "no weed (conda-forge has it as seaweedfs)")
+    require(WEED.exists(), "no weed (conda-forge has it as seaweedfs)")
     with boot_machines(folder, SPARES) as booted:
         data, around = folder / "s3", booted.network.enclosure
-        data.mkdir()
-        credentials = [{"accessKey": _ACCESS_KEY, "secretKey": _SECRET_KEY}]
-        user = {"name": "lab", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"]}
-        (data / "users.json").write_text(json.dumps({"identities": [user]}))
-        # SeaweedFS creates sockets with fixed names in /tmp, so it gets its own.
-        around.start(
-            *("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /tmp && exec "$@"', str(data)),
-            *(str(_WEED), "server", "-dir=/tmp", f"-ip={MESH}.1", "-s3", "-s3.config=/tmp/users.json"),
-            *("-volume.max=100", "-master.volumeSizeLimitMB=256"),
-            log=data / "log",
-        )
+        around.start(*seaweedfs_command(data, f"{MESH}.1", 8333), log=data / "log")
         around.run("curl", "-s", "--retry", "90", "--retry-delay", "1", "--retry-all-errors", STORAGE[3:])
-        booted[LAPTOP].run(
-            "sh", "-c", f"umask 077 && cat > {CREDENTIAL}", given=f"{_ACCESS_KEY}:{_SECRET_KEY}"
-        )
+        booted[LAPTOP].run("sh", "-c", f"umask 077 && cat > {CREDENTIAL}", given=f"{USER}:{PASSWORD}")
         yield booted
 
 

@@ -51,6 +51,13 @@ curl -sS --retry 30 --retry-all-errors --cacert pebble.crt -o authority.crt http
 mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -N --empty-password
 certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
 """
+_TAR_BACKUP = f"""\
+ssh root@{WORLD}.7 'cd / && exec 9< var/lib/gitmesh && flock 9 &&
+  trap "podman unpause --all > /dev/null" EXIT && podman pause --all > /dev/null &&
+  tar -cz --numeric-owner --sparse --xattrs \\
+    etc/gitmesh etc/ssh/ssh_host_* srv/git var/lib/gitmesh var/lib/mesh' > ~/first.tar.gz
+"""
+"""The backup that the documentation of 0.2.0 recommends."""
 
 
 @contextmanager
@@ -228,7 +235,7 @@ def pull_until_healthy(booted: Lab) -> None:
 def test_first_node_is_restored_from_an_outdated_backup(booted: Lab) -> None:
     """Only packages and images remain on the machine."""
     passwords = {SITE: reveal_password(booted, SERVER), SECOND_SITE: reveal_password(booted, SECOND)}
-    run_on_laptop(booted, unattended_recipe("Back up the first node"))
+    run_on_laptop(booted, _TAR_BACKUP)
     rotate = f"gitmesh rotate gitea@{SECOND}.internal && git add rotations.d && git commit -m later"
     run_on_laptop(booted, f"cd example && {rotate} && git push")
     pull_until_healthy(booted)
@@ -237,7 +244,7 @@ def test_first_node_is_restored_from_an_outdated_backup(booted: Lab) -> None:
         "/usr/local/bin/gitmesh /etc/ssh/ssh_config.d/gitmesh.conf /etc/ssh/ssh_host_* && ssh-keygen -A"
     )
     booted[SERVER].reboot()
-    run_on_laptop(booted, unattended_recipe("Restore the first node"))
+    run_on_laptop(booted, unattended_recipe("Restore a tar archive of the first node"))
     pull_until_healthy(booted)
     assert booted[SERVER].shell("runuser -u git -- git -C ~git/example.git log -1 --format=%s") == "later\n"
     for site, password in passwords.items():

@@ -59,7 +59,7 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     Each command is printed as it runs.
 
     Run the command again to resume after an interruption or `--undo`, to correct DOMAIN, or to upgrade
-    gitmesh. To recover the first node, unpack its backup on the new machine, then run the command.
+    gitmesh. To replace a lost first node, use `gitmesh recover`.
     """
     options = StartOptions(domain=domain.lower().removesuffix("."), **settings)
     survey = inspect_machine(options)

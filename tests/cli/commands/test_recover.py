@@ -1,0 +1,126 @@
+"""The mesh's own backup and the planning of `gitmesh recover`. tests/lab/test_recover.py runs the command."""
+
+from __future__ import annotations
+
+import base64
+import re
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.recover.backups import BackupReader
+from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.backup import Point
+from gitmesh.host.backup.job import BackupJob
+from gitmesh.host.backup.mesh_repository import open_with, password_repository, unseal_passwords
+from gitmesh.host.backup.points import repository_of
+from gitmesh.host.backup.restic import BackupStorage
+from gitmesh.host.pull.mesh_backup import MeshBackup
+from gitmesh.repo.git.run import Access
+from gitmesh.trust.errors import VerificationError, VerificationReason
+from gitmesh.trust.keys import AgeKey, SigningKey, read_key, write_key
+from gitmesh.trust.secret import Secret
+from gitmesh.vault.local_reveal import value_in_use
+from gitmesh.vault.mailbox import BACKUP
+from gitmesh.vault.mesh_archive import BUNDLE, MANIFEST, mirror_refs, verify_archive, write_archive
+from gitmesh.vault.store import Store
+from tests.cli.commands.test_backup import APP, MODULE, URL, backup, deploy, notes  # noqa: F401 - a fixture
+from tests.world import World, encoded_forms, git, git_object_bytes
+
+pytestmark = pytest.mark.integration
+
+
+def test_archive_needs_the_signatures_of_the_operator_and_the_vault(world: World, tmp_path: Path) -> None:
+    root, stranger, mirror = world.trusted_root(), SigningKey.generate(), tmp_path / "mirror"
+    vault = read_key(world.root("delphi") / "etc/gitmesh/vault/sign", SigningKey)
+
+    def archive(key: SigningKey) -> bytes:
+        mirror_refs(mirror, world.origin, world.origin, Access())
+        write_archive(mirror, tmp_path, root, key, seq=1, now=world.now)
+        return (tmp_path / MANIFEST).read_bytes()
+
+    def refusal(*keys: str) -> VerificationReason:
+        with pytest.raises(VerificationError) as caught:
+            verify_archive(tmp_path, "", keys)
+        return caught.value.why
+
+    genuine = archive(vault)
+    assert verify_archive(tmp_path, "", root.roles.root.keys).issued == world.now
+    assert refusal(stranger.public_text) is VerificationReason.ROOT
+    world.commit_push("not in the backup")
+    archive(stranger)
+    assert refusal(*root.roles.root.keys) is VerificationReason.SIGNATURE
+    (tmp_path / MANIFEST).write_bytes(genuine)
+    assert refusal(*root.roles.root.keys) is VerificationReason.DIGEST
+
+
+@pytest.mark.real
+@pytest.mark.rule("C3")
+def test_backups_follow_changes_and_contain_no_private_key(
+    notes: World,  # noqa: F811 - a fixture
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(MeshBackup, "due_times", BackupJob.due_times)
+    notes.pull("athens")
+    notes.pull("delphi")
+    before = backup(notes, "list")["sets"]["mesh"]
+    notes.write("modules/notes/module.yaml", MODULE + "    env: {CHANGED: 'yes'}\n")
+    notes.pass_time(200)
+    deploy(notes)
+    notes.pull("delphi")
+    assert before["verified"] and len(backup(notes, "list")["sets"]["mesh"]["points"]) > len(before["points"])
+    key = notes.root("delphi") / "etc/gitmesh/recovery.age"
+    reader = BackupReader(storage := BackupStorage(str(tmp_path / "storage"), Secret("")), key)
+    reader.fetch_mesh(tmp_path / BUNDLE, "", notes.trusted_root().roles.root.keys)
+    git(tmp_path, "clone", "-q", "--mirror", BUNDLE, "clone")
+    assert git(tmp_path / "clone", "rev-parse", "main", BACKUP) == git(
+        notes.bare, "rev-parse", "main", BACKUP
+    )
+    assert reader.newest_point(notes.files(BACKUP), open_mesh(notes.mesh).record, APP)
+
+    (password,) = unseal_passwords(sealed := password_repository(storage), key, [])
+    own = value_in_use(notes.root("delphi"), notes.files("refs/gitmesh/node/delphi"), f"{APP}.mesh-backup-1")
+    repositories = [sealed, open_with(storage, password), repository_of(storage, "notes_athens", 1, own)]
+    assert {each.name for each in repositories} == {each.name for each in Path(storage.url).iterdir()}
+    content = [git_object_bytes(tmp_path / "clone"), password.reveal()]
+    for each in repositories:
+        content += (each.dump(file.name, "/") for file in Path(storage.url, each.name).glob("snapshots/*"))
+    store = Store(notes.store(), key, ())
+    content += (slots["a"].value.reveal() for node in store.nodes() for slots in store.read(node).values())
+    restored, private = b"".join(content), private_keys(notes.folder)
+    assert b"first" in restored and len(private) >= 12
+    assert not [path for path, forms in private.items() if any(each in restored for each in forms)]
+
+    write_key(key, AgeKey.generate())
+    with pytest.raises(CommandError):
+        reader.fetch_mesh(tmp_path / BUNDLE, "", notes.trusted_root().roles.root.keys)
+
+
+def private_keys(folder: Path) -> dict[Path, set[bytes]]:
+    """Return the encodings of each private key on the machines."""
+    found = {}
+    for path in filter(Path.is_file, folder.glob("nodes/*/etc/gitmesh/**/*")):
+        if key := re.search(r"(?<=-private:)\S+|AGE-SECRET-KEY-\w+", path.read_text()):
+            found[path] = encoded_forms(key[0]) | ({base64.b64decode(key[0])} if "=" in key[0] else set())
+    return found
+
+
+@pytest.mark.parametrize("lost", [("sparta",), ("athens",), ("athens", "sparta")])
+def test_applications_that_lost_any_data_are_restored_whole(world: World, lost: tuple[str, ...]) -> None:
+    backup(world, "enable", URL, "--wait=0")
+    for node in lost:
+        world.edit(f"nodes/{node}.yaml", ["state"], "revoked")
+    deploy(world)
+    checkout, points = open_mesh(world.mesh), {"gitea@athens": Point(generation=1, time=1, id="12345678")}
+    services = list(plan_lost_services(checkout, "delphi", lost, points.get))
+    after = checkout.with_files(restore_services(checkout, services))
+    resolution, refusals = after.resolve()
+    assert not refusals and not restore_services(after, services)
+    assert not {each.node for each in after.mesh.assignments.values()} & set(lost)
+    (transfer,) = resolution.record.transfers.values()
+    assert {each.name for each in transfer.spec.parts} == {"data", "config", "database"}
+    unsaved = {each.id: each for each in plan_lost_services(checkout, "delphi", lost, lambda _: None)}
+    assert unsaved["gitea@athens"].missing and not unsaved["gitea@athens"].fresh

@@ -1,0 +1,119 @@
+"""`gitmesh restore NAME` on folder nodes, with real restic and a REST server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.hand import hand_secret
+from gitmesh.app.nodes.await_restore import is_running
+from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.restore_point import select_point
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.save_edits import save_edit
+from gitmesh.core.model.backup import DAY, Point
+from gitmesh.core.model.condition import Reason
+from gitmesh.host.node.data_lock import is_fenced
+from gitmesh.repo.yaml.edit import drop
+from gitmesh.vault.local_reveal import value_in_use
+from tests.cli.commands.test_backup import APP, DATA, MODULE, backup, deploy, gitmesh, notes  # noqa: F401 - a fixture
+from tests.cli.test_json_schemas import validated_json
+from tests.world import World, git
+
+POINTS = [Point(generation=1, time=DAY + at, id=f"{at:08}") for at in (7230, 7290, DAY)]
+
+
+@pytest.fixture
+def saved(notes: World) -> World:  # noqa: F811 - a fixture
+    """A mesh whose note reads "second", and "first" in its only restore point."""
+    notes.pull("athens")
+    note(notes).write_text("second")
+    return notes
+
+
+def note(world: World) -> Path:
+    return world.root("athens") / DATA / "note"
+
+
+def restore(world: World, *options: str) -> Any:
+    return validated_json(
+        "shown", gitmesh(world, "restore", "notes", "-y", "--wait=0", "--format=json", *options)
+    )
+
+
+def pull(world: World) -> set[Reason]:
+    world.pull("athens", world.pass_time(61))
+    return {each.reason for each in world.pull("athens").conditions}
+
+
+@pytest.mark.parametrize(
+    ("at", "index"),
+    [
+        (None, 2),
+        ("00007230", 0),
+        ("1970-01-02", 1),
+        ("1970-01-02 02:00 UTC", 0),
+        ("1970-01-02T03:01:29+01:00", 0),
+    ],
+)
+def test_point_is_selected_by_id_or_time(at: str | None, index: int) -> None:
+    assert select_point(POINTS, at) == POINTS[index]
+
+
+@pytest.mark.parametrize("at", ["1970-01-01", "yesterday", ""])
+def test_no_later_point_is_substituted(at: str) -> None:
+    with pytest.raises(UsageError):
+        select_point(POINTS, at)
+
+
+@pytest.mark.real
+@pytest.mark.in_process_git
+def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: World, tmp_path: Path) -> None:
+    first = backup(saved, "list")["sets"][APP]["points"][0]["id"]
+    saved.write("modules/notes/module.yaml", MODULE.replace("1.0@sha256:a", "2.0@sha256:b"))
+    deploy(saved)
+    unit = saved.root("athens") / f"var/lib/gitmesh/files/{APP}/notes.json"
+    assert not pull(saved) and "notes:2.0" in unit.read_text()
+    assert gitmesh(saved, "restore", "notes").exit_code == 2 and not git(saved.mesh, "status", "-s")
+    assert restore(saved, f"--at={first}")["point"] == first
+    head = git(saved.mesh, "rev-parse", "HEAD")
+    saved.deploy()
+    packs = {each: each.read_bytes() for each in tmp_path.glob("storage/notes*/data/*/*")}
+    for path, blob in packs.items():
+        path.write_bytes(bytes(len(blob)))
+    assert Reason.TRANSFER_FAILED in pull(saved) and not is_running(collect_status(saved.mesh), [APP])
+    assert note(saved).read_text() == "second" and "notes:2.0" in unit.read_text()
+    assert not is_fenced(saved.root("athens"), "notes_athens")
+    assert restore(saved, f"--at={first}")["point"] and git(saved.mesh, "rev-parse", "HEAD") == head
+    for path, blob in packs.items():
+        path.write_bytes(blob)
+    assert not pull(saved) and is_running(collect_status(saved.mesh), [APP])
+    assert note(saved).read_text() == "first" and "notes:1.0" in unit.read_text()
+    assert [each.read_text() for each in saved.root("athens").glob(f"{DATA}.replaced-*/note")] == ["second"]
+
+
+@pytest.mark.real
+@pytest.mark.system
+def test_restore_waits_for_a_merge_and_for_the_matching_key(saved: World) -> None:
+    gitmesh(saved, "assign", "notes", "athens", "--fresh", "key")
+    deploy(saved)
+    saved.round()
+    hook = saved.bare / "hooks/update"
+    hook.write_text('#!/bin/sh\n[ "$1" != refs/heads/main ] || { echo protected branch; exit 1; }\n')
+    hook.chmod(0o755)
+    assert restore(saved)["result"] == "awaits-merge"
+    hook.unlink()
+    git(saved.mesh, "merge", *saved.refs("refs/heads/restore-*").values())
+    deploy(saved)
+    assert Reason.TRANSFER_FAILED in pull(saved) and note(saved).read_text() == "second"
+    old = value_in_use(saved.root("delphi"), saved.files("refs/gitmesh/node/delphi"), f"{APP}.key", back=1)
+    saved.write("modules/notes/module.yaml", MODULE.replace("takes: never", "takes: never, source: operator"))
+    assignment = saved.mesh / "assignments/athens/notes.yaml"
+    assignment.write_bytes(drop(assignment.read_bytes(), ["fresh"]))
+    save_edit(hand_secret(open_mesh(saved.mesh), f"{APP}.key", lambda: old, new=True))
+    deploy(saved)
+    saved.pull("delphi")
+    assert not pull(saved) and note(saved).read_text() == "first"
