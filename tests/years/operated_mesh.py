@@ -78,6 +78,7 @@ class OperatedMesh:
     """Whether to prefer fixes that use `--fresh`."""
     _seen: dict[str, dict[str, str]] = field(default_factory=dict)
     _failing: set[str] = field(default_factory=set)
+    _has_transfers: bool = False
 
     # --- Operator commands ---
 
@@ -291,6 +292,7 @@ class OperatedMesh:
         """Deploy main, and pull until no node finds anything new. Raises `StuckError`."""
         self.deploy()
         self._seen.clear()
+        self._has_transfers = "transfers" in json.loads(self.world.deployed()["record.json"])
         for _ in range(MAX_PULL_ROUNDS):
             self.world.pass_time(60)
             if not [node for node in self.nodes if self._has_news(node) and self.pull(node)]:
@@ -303,8 +305,9 @@ class OperatedMesh:
         return self._seen.get(node) != self._shown(node)
 
     def _shown(self, node: str) -> dict[str, str]:
-        """Return the refs written by others. Reports count only if the node has a failure."""
-        reports = "refs/gitmesh/report/" + (node if node in self._failing else "")
+        """Return the refs written by others. Reports count only after a failure or during a transfer."""
+        waits = node in self._failing or self._has_transfers
+        reports = "refs/gitmesh/report/" + (node if waits else "")
         ours = (reports, f"refs/gitmesh/confirms/{node}")
         found = pygit2.Repository(str(self.world.bare)).references.iterator()
         return {ref.name: str(ref.target) for ref in found if not ref.name.startswith(ours)}
