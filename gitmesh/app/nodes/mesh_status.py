@@ -301,8 +301,24 @@ def collect_node_statuses(origin: Origin) -> MeshStatus:
     mailbox = origin.url if mesh.mailbox == mesh.origin else mesh.mailbox
     refs = fetch(cache, mailbox, ["refs/gitmesh/report/*"], access=origin.access)
     mail = {name.removeprefix("refs/gitmesh/"): _read_mailbox_files(cache, at) for name, at in refs.items()}
-    checkout = Checkout(cache, state.tree.files, state.commit, mesh, state.refused, record, "")
-    published = PublishedMesh(checkout, state.seen.files, head, record, state.commit, mail, origin.now)
+    checkout = Checkout(
+        folder=cache,
+        files=state.tree.files,
+        commit=state.commit,
+        mesh=mesh,
+        refused=state.refused,
+        record=record,
+        where="",
+    )
+    published = PublishedMesh(
+        checkout=checkout,
+        branch=state.seen.files,
+        head=head,
+        record=record,
+        main=state.commit,
+        mail=mail,
+        now=origin.now,
+    )
     declared = published.declarations()
     return MeshStatus(
         mesh=mesh.name,
