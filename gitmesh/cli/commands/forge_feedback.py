@@ -17,7 +17,7 @@ from gitmesh.cli.pr_option import pr_option
 @click.command(
     # Click's error would repeat an unknown argument, which may be the token.
     context_settings={"allow_extra_args": True},
-    epilog="Example: gitmesh forge token --pr < token.txt",
+    epilog="Example: gitmesh forge token --pr",
 )
 @click.option("--remove", is_flag=True, help="Remove the token and stop posting.")
 @pr_option
@@ -59,7 +59,7 @@ def _read_token(url: str) -> str:
         else sys.stdin.read()
     )
     if not text.strip():
-        raise UsageError("the token is empty", "gitmesh forge token < FILE")
+        raise UsageError("the token is empty", "gitmesh forge token")
     return text.strip()
 
 
