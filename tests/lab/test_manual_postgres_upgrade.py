@@ -9,6 +9,7 @@ import os
 import re
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -77,15 +78,17 @@ def later_image(earlier: Image) -> Image:
     for pattern in ("*.*", "extension/plpgsql*", "timezonesets", "tsearch_data", "zoneinfo"):
         paths += [str(each.relative_to(FORGE)) for each in (FORGE / "share").glob(pattern)]
     sockets = """echo "unix_socket_directories = '/var/run/postgresql'" >>"$PGDATA/postgresql.conf"\nfi\n"""
+    # The programs have their installation prefix built in, even if the environment was copied since.
+    prefix = Path(subprocess.check_output([FORGE / "bin/pg_config", "--sharedir"], text=True).strip()).parent
     return Image(
         programs=("/usr/bin/bash",),
-        copied={f"{FORGE}/{each}".lstrip("/"): f"{FORGE}/{each}" for each in paths},
+        copied={f"{prefix}/{each}".lstrip("/"): f"{FORGE}/{each}" for each in paths},
         files={
             "docker-entrypoint.sh": earlier.files["docker-entrypoint.sh"].replace("fi\n", sockets),
             "etc/passwd": "postgres:x:70:70::/var/lib/postgresql:/bin/sh\n",
         },
         changes=(
-            *(f"ENV PATH={FORGE}/bin:/usr/bin", "ENV PGHOST=/var/run/postgresql", "ENV PG_MAJOR=18"),
+            *(f"ENV PATH={prefix}/bin:/usr/bin", "ENV PGHOST=/var/run/postgresql", "ENV PG_MAJOR=18"),
             *("ENV PGDATA=/var/lib/postgresql/18/docker", 'ENTRYPOINT ["/docker-entrypoint.sh"]'),
         ),
     )

@@ -12,6 +12,7 @@ from itertools import pairwise
 
 import pytest
 
+from tests.host.backup.storage_servers import CREDENTIAL, WEED, seaweedfs_command
 from tests.lab.lab import Lab, lab
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.network import MESH
@@ -26,6 +27,7 @@ from tests.lab.test_manual_postgres_upgrade import (
     both_images,
     run_sql,
 )
+from tests.real import require
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 NOTES = """\
@@ -165,6 +167,16 @@ def test_failed_rehearsal_never_stops_the_old_server(house: LabMesh) -> None:
     run_sql(house, LOADS_SLOWLY + "\\connect first\nALTER FUNCTION plain SET search_path = public")
 
 
+def enable_backups(house: LabMesh) -> None:
+    require(WEED.exists(), "SeaweedFS is not installed")
+    folder = house.lab.folder / "s3"
+    house.lab.network.enclosure.start(*seaweedfs_command(folder, f"{MESH}.1", 8333), log=folder / "log")
+    url, key = f"s3:http://{MESH}.1:8333/backups", f"<(echo {CREDENTIAL.text()})"
+    house.sh(f"until (: </dev/tcp/{MESH}.1/8333) 2>&-; do sleep 1; done")
+    house.sh(f"gitmesh backup enable {url} --storage-key {key} --wait 0 && gitmesh deploy && git fetch -q")
+    house.next_minute()
+
+
 def retry_until_the_final_load(house: LabMesh) -> None:
     house.sh("gitmesh pull --retry", check=False)
     loads = f"! systemctl -q is-active {SERVER} && pgrep -f '^postgres: postgres postgres .* COPY'"
@@ -181,6 +193,7 @@ def test_old_server_returns_after_a_power_cut(house: LabMesh) -> None:
 
 
 def test_upgrade_resumes_after_a_kill_and_keeps_the_old_cluster(house: LabMesh) -> None:
+    enable_backups(house)
     since = len(acknowledged(house))
     retry_until_the_final_load(house)
     house.sh("systemctl kill --kill-who=main --signal=KILL 'gitmesh-transfer-*'")
@@ -189,11 +202,28 @@ def test_upgrade_resumes_after_a_kill_and_keeps_the_old_cluster(house: LabMesh) 
     check_no_write_is_lost(house, "postgres@delphi", since)
     login = "dbname='git ea=' host=127.0.0.1 user=gitea_a password=GMCANARYa"
     assert run_sql(house, f"\\connect \"{login}\"\nSELECT version() ~ 'SQL 18' FROM pages") == "t\n"
+    assert json.loads(house.sh("gitmesh backup list --format json"))["sets"]["postgres@delphi"]["points"]
     kept = progress["kept"]["data"]
     assert f"{kept}/pgdata/postgresql.auto.conf" in house.sh("gitmesh status")
     house.sh(f"test -f {kept}/pgdata/PG_VERSION")
     purge(house, kept)
     house.until("the old cluster is gone", lambda: house.sh(f"ls {OLD}/..") == "data\n")
+
+
+def test_failed_provider_change_survives_a_reboot_and_a_revert(house: LabMesh) -> None:
+    since, connect = len(acknowledged(house)), "\\connect notes_delphi\nSET ROLE notes_delphi;"
+    run_sql(house, f"{connect} CREATE TABLE odd (n int CHECK (version() ~ 'SQL 18')); INSERT INTO odd SELECT")
+    house.sh("gitmesh pin notes@delphi database spare@sparta")
+    house.deploy("Change to a server that cannot load the data")
+    assert await_outcome(house)["phase"] == "aborted"
+    house.lab[FIRST_NODE].cut_power()
+    house.lab[FIRST_NODE].boot()
+    await_writes(house)
+    house.sh("git revert --no-commit HEAD")
+    house.deploy("Revert")
+    house.until("the revert is applied", lambda: house.stands("notes@delphi") == "applied")
+    check_no_write_is_lost(house, "postgres@delphi", since)
+    run_sql(house, f"{connect} DROP TABLE odd")
 
 
 def test_database_follows_a_pin_to_a_new_server_on_the_same_node(house: LabMesh) -> None:
