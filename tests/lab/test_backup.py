@@ -39,25 +39,29 @@ containers:
     image: IMAGE
     entrypoint: [sh, /write]
     stop: {within: 1s}
-    env: {PGHOST: '${rows:host}', PGPORT: '${rows:port}', PGUSER: '${rows:user}', PGDATABASE: notes_athens}
+    env:
+      PGHOST: '${rows:host}'
+      PGPORT: '${rows:port}'
+      PGUSER: '${rows:user}'
+      PGDATABASE: '${rows:database}'
     user: '999:999'
     files:
       /password: '${rows:password}'
-      /more: '${more:user} ${more:password}'
+      /more: '${more:host} ${more:port} ${more:database} ${more:user} ${more:password}'
       /write: |
         export PGPASSWORD=$(cat /password)
         (echo 'CREATE TABLE notes (name text);'; n=0
         while n=$((n + 1)); do : > /data/note$n; echo "INSERT INTO notes VALUES ('note$n');"; sleep 0.2; done
         ) | psql --quiet
     mounts: {/data: data}
-    health: {command: [test, -e, /data/note1], within: 60s}
+    health: {command: [ls, /data/note1], within: 60s}
 """
 MARIADB = """\
 #!/bin/sh
 set -- --no-defaults --datadir=/var/lib/mysql --socket=/tmp/socket
 mariadb-install-db "$@" --force --auth-root-authentication-method=normal --skip-test-db
-echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION" >/tmp/sql
-exec mariadbd "$@" --init-file=/tmp/sql --skip-name-resolve
+echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION;" >/tmp/q
+exec mariadbd "$@" --init-file=/tmp/q --skip-name-resolve
 """
 MEASURED_RUN = """\
 gitmesh backup run notes >&2 & while peak=$(grep -s VmHWM /proc/$!/status); do last=$peak; sleep 0.1; done
