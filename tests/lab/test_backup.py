@@ -126,7 +126,7 @@ def test_enable_backs_up_and_verifies_without_a_restart(house: LabMesh) -> None:
 def test_rows_match_files_when_read_with_plain_restic(house: LabMesh) -> None:
     point = json.loads(house.sh("gitmesh backup run notes --format json 2>/dev/null"))["results"][0]["point"]
     opened = (
-        f"export RESTIC_PASSWORD=$(gitmesh reveal {APP}.mesh-backup-1 --now)\n"
+        f"export RESTIC_PASSWORD=$(gitmesh reveal {APP}.mesh-backup-1 --now --stdout)\n"
         f"{RESTIC} --repo {URL}/notes_athens-1-$(printf %s $RESTIC_PASSWORD | sha256sum | cut -c-8)"
     )
     commands = (f"ls {point['files']}", f"dump {point['id']} /var/cache/gitmesh/scratch/rows.sql")

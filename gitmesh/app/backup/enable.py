@@ -18,6 +18,7 @@ from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import edit_errors, exposed_input_warnings, write_changes
 from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.condition import MAIN, Reason
@@ -42,7 +43,7 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
 
 
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
-    """Commit the settings if they changed, and push main. Return the steps left for the operator, if any."""
+    """Commit changed settings and push them, or open a pull request. Return the remaining commands."""
     check_storage_url(request.url)
     clone = OperatorClone(request.folder)
     if (branch := clone.branch()) == "main":
@@ -53,11 +54,10 @@ def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     if changes := _changed_files(checkout, request, ask):
         write_changes(checkout, changes)
         clone.commit(_TITLE, changes)
-    if branch != "main":
-        return [f"git push -u origin {branch}  # then merge it into main"]
-    propose = "git push origin HEAD:backups && git reset --keep origin/main  # if main is protected"
-    clone.git("push", "--quiet", "origin", "main", failed="the push to origin failed", fix=propose)
-    return []
+    if branch == "main" and clone.push(f"gitmesh backup enable {request.url}"):
+        return []
+    warn(propose_commits(clone, _TITLE).describe())
+    return ["git switch main  # once the pull request is merged"]
 
 
 def _changed_files(

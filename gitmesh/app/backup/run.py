@@ -70,7 +70,7 @@ def back_up_here(
     with local_worker(root, progress) as worker:
         jobs = {each.name: each for each in worker.jobs()}
         for each in select_sets(name, list(jobs)):
-            if name or jobs[each].scheduled:
+            if name or jobs[each].scheduled or jobs[each].state.failures:
                 status, failure = worker.run_now(each, verify=verify)
                 if failure:
                     yield {"name": each, "cause": failure.cause, "error": failure.message}

@@ -59,6 +59,11 @@ class BackupJob(ABC):
         if self.state.url != self.spec.settings.url:
             self.state = SetState(settings=digest, url=self.spec.settings.url)
 
+    def follow_clock(self, now: int) -> None:
+        """Reschedule everything if the clock was set back, or no task would be due until it catches up."""
+        if self.state.last_run > now + DAY:
+            self.state = SetState(settings=self.state.settings, url=self.state.url)
+
     @abstractmethod
     def backup_due(self) -> int | None:
         """Return when the next backup should start, or None if none should."""
@@ -91,6 +96,7 @@ class BackupJob(ABC):
     def run(self, task: BackupTask, now: int, *, manual: bool = False) -> TaskFailure | None:
         """Run `task` and return its failure, if any. Raises `OSError` if the state cannot be saved."""
         state = self.state
+        state.last_run = now
         count = state.failures[task].count if task in state.failures else 0
         delay = _RETRY_SECONDS[min(count, len(_RETRY_SECONDS) - 1)]
         if task is BackupTask.VERIFY and count > 1:

@@ -53,6 +53,7 @@ class SetState(Struct, kw_only=True):
 
     settings: str = ""
     url: str = ""
+    last_run: int = 0
     opened: bool = False
     pruned: bool = True
     status: BackupStatus = BackupStatus()

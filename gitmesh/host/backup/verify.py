@@ -12,12 +12,13 @@ from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import Point, SavedDump
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.host.backup.dumps import helper_container, remove_helper_containers, spare_bytes
-from gitmesh.host.backup.points import fetch_point
+from gitmesh.host.backup.points import MANIFEST, fetch_point, parse_manifest
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.database import Database, Restored
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
 from gitmesh.host.data.executor import run_local
+from gitmesh.host.node.disks import has_free_space
 from gitmesh.host.node.programs import last_line, podman, run
 
 _CONTAINER = "gitmesh-verify"
@@ -42,7 +43,9 @@ def verify_point(
     Dumps are loaded only on nodes with containers, which pass `fetch_image`. Raises `BackupError`,
     `ContainerError` and `OSError`.
     """
-    has_room = spare_bytes(scratch) > point.size * 1.2
+    files = parse_manifest(repository.dump(point.id, f"/{MANIFEST}")).file_count
+    # Allow each file a partly used block and a directory of its own.
+    has_room = spare_bytes(scratch) > point.size + files * 8192 and has_free_space(scratch, 0, 2 * files)
     repository.run("check", "--no-lock", *([] if has_room else ["--read-data"]))
     if not has_room:
         return False

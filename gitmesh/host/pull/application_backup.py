@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.core.data.marker import AwaitedContent, Marker
-from gitmesh.core.model.backup import BackupStatus, Manifest, Point
+from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
@@ -86,7 +86,7 @@ class ApplicationBackup(BackupJob):
             case BackupTask.VERIFY:
                 self._verify(now)
             case BackupTask.PRUNE:
-                self._prune()
+                self._prune(now)
 
     def _repository(self, generation: int) -> Repository:
         password = self.secret(self._set.passwords[generation - 1])
@@ -99,7 +99,7 @@ class ApplicationBackup(BackupJob):
     def _open(self, now: int) -> None:
         self._repository(self._generation).ensure()
         points, before = self._list(), self.state.status
-        own = [each for each in points if each.generation == self._generation]
+        own = [each for each in points if each.generation == self._generation and each.time < now + DAY]
         due = next_backup(self.spec.settings.schedule, min(now, own[-1].time)) if own else now
         status = before if set(own) & set(before.points) else BackupStatus()
         self.state.status = replace(status, points=points, due=due if self.scheduled else 0)
@@ -184,7 +184,9 @@ class ApplicationBackup(BackupJob):
                 yield
 
     def _verify(self, now: int) -> None:
-        point, scratch = self.state.status.points[-1], self.root.path.absolute() / SCRATCH
+        points = self.state.status.points
+        point = max((each for each in points if each.time < now + DAY), default=points[-1])
+        scratch = self.root.path.absolute() / SCRATCH
         fetch = self._fetch_image if self.in_containers else None
         restored = verify_point(self._repository(point.generation), point, scratch, fetch)
         self.state.status = replace(
@@ -192,9 +194,11 @@ class ApplicationBackup(BackupJob):
         )
         self.state.verified_point = point.id
 
-    def _prune(self) -> None:
+    def _prune(self, now: int) -> None:
         points = self.state.status.points
-        kept = retained_points(points, self.spec.settings.keep)
+        # A point from a wrong clock must not make the others look old.
+        kept = retained_points((each for each in points if each.time < now + DAY), self.spec.settings.keep)
+        kept.update(each for each in points if each.time >= now + DAY)
         expired = {each for each in points if each not in kept and each.id != self.state.verified_point}
         for generation in sorted({self._generation, *(each.generation for each in expired)}):
             expire_points(self._repository(generation), generation, expired)

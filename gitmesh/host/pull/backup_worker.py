@@ -6,6 +6,8 @@ import sys
 import time
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from gitmesh.core.model.backup import BackupStatus
 from gitmesh.fsops import exclusive_lock
 from gitmesh.host.backup.job import BackupJob
@@ -36,7 +38,10 @@ def backup_jobs(node: LocalNode, bundle: OpenedBundle | None) -> list[BackupJob]
         return []
     # The mesh comes first, because its backup holds the passwords of the others.
     mesh = [MeshBackup(node, bundle)] if is_vault(bundle.verified.trusted.root, node.name) else []
-    return [*mesh, *(ApplicationBackup(node, bundle, id_) for id_ in bundle.declaration.backup.sets)]
+    jobs = [*mesh, *(ApplicationBackup(node, bundle, id_) for id_ in bundle.declaration.backup.sets)]
+    for each in jobs:
+        each.follow_clock(node.now)
+    return jobs
 
 
 def start_worker() -> None:
@@ -46,6 +51,7 @@ def start_worker() -> None:
     started = run(
         *("systemd-run", "--quiet", "--collect", f"--unit={BACKUP_UNIT}", "--description=gitmesh: backups"),
         *("--property=UMask=0077", "--property=OOMScoreAdjust=500", *inherited_environment()),
+        *("--property=SyslogLevel=notice", "--property=LogLevelMax=notice"),  # hides podman's events
         *(sys.executable, "-P", "-m", "gitmesh", "backup", "run", "--due"),
     )
     if started.returncode:
@@ -94,13 +100,14 @@ class BackupWorker:
             # Only an operator's request recreates a repository that has disappeared.
             tasks = [BackupTask.OPEN] * (not job.state.opened or bool(job.state.failures))
             tasks += [BackupTask.BACKUP] + [BackupTask.VERIFY] * verify
+            tasks += {BackupTask.PRUNE}.intersection(job.state.failures, job.due_times())
             failure = next(filter(None, (self._run(job, each, manual=True) for each in tasks)), None)
             return job.state.status, failure
 
     def jobs(self) -> list[BackupJob]:
         with without_pulls(self._node):
             bundle = reopen(self._node, last_accepted(self._node).accepted, Notes(), older_root=True)
-            return backup_jobs(self._node, bundle)
+            return backup_jobs(replace(self._node, now=self._now()), bundle)
 
     def _run(self, job: BackupJob, task: BackupTask, *, manual: bool = False) -> TaskFailure | None:
         self._progress(f"{job.name}: {_ACTIVITIES[task]}")

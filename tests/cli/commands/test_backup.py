@@ -156,6 +156,9 @@ def test_failures_are_reported_without_failing_the_service(notes: World, tmp_pat
     assert not pulled.failed and gitmesh(notes, "status").exit_code == 1
     assert "point" in run_on(notes, "athens")
     assert not notes.pull("athens", notes.now + 60).conditions
+    for now in (notes.now + 5 * DAY, notes.now + 600):  # the clock runs ahead and is corrected
+        due = notes.pull("athens", now).backups.report.sets[APP].due
+        assert now < due <= now + DAY + 3600
 
 
 @pytest.mark.system
