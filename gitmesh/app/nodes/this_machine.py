@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -50,14 +50,14 @@ def _now() -> int:
     return int(time.time())
 
 
-def work_on_transfer(root: Path, id_: str) -> None:
+def work_on_transfer(root: Path, id_: str, log: Callable[[str], None]) -> None:
     """Work on one of this node's data transfers until it has an outcome. Raises `CommandError`."""
     from gitmesh.app.nodes.access import node_errors
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.pull.transfer_worker import run_worker
 
     with node_errors("pull"):
-        run_worker(read_installation(root), id_)
+        run_worker(read_installation(root), id_, log)
 
 
 def pull_once(

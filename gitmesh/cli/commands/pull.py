@@ -58,7 +58,7 @@ def pull(
     from gitmesh.repo.git.transport import RepoError
 
     if transfer is not None:
-        work_on_transfer(root, transfer)
+        work_on_transfer(root, transfer, lambda line: click.echo(safe(line)))
         return
     now = int(time.time())
     try:

@@ -60,7 +60,7 @@ def stop_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) ->
 def resume_writers(root: RootDir, transfer: Transfer) -> None:
     """Lift the transfer's fence, if any, and restart the containers that it stopped."""
     if fence := _load_fence(root, transfer):
-        _remove_drop_ins(root, fence)
+        remove_drop_ins(root, fence.units)
         if has_systemd(root.path):
             systemctl("daemon-reload")
         for unit in fence.running:
@@ -97,7 +97,7 @@ def retire_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) 
         state.save_started_upgrades({**state.started_upgrades(), transfer.as_: frozenset()})
     for unit in fence.units:
         manual_changes.record_own_stop(root, unit)
-    _remove_drop_ins(root, fence)  # systemd enforces them until it loads the new units
+    remove_drop_ins(root, fence.units)  # systemd enforces them until it loads the new units
     root.remove(f"{FENCES}/{transfer.as_}")
 
 
@@ -112,7 +112,8 @@ def _services(paths: Iterable[str]) -> tuple[str, ...]:
     return tuple(each for each in units if each.endswith(".service") and each.count(".") > 2)
 
 
-def _remove_drop_ins(root: RootDir, fence: _Fence) -> None:
-    for path in map(_DROP_IN.format, fence.units):
+def remove_drop_ins(root: RootDir, units: Iterable[str]) -> None:
+    """Delete the fence of each unit that has one."""
+    for path in map(_DROP_IN.format, units):
         root.remove(path)
         root.remove_directory(path.rpartition("/")[0])

@@ -11,7 +11,7 @@ import secrets
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
@@ -61,6 +61,8 @@ from gitmesh.trust.seal import open_issued, seal_issued
 from gitmesh.trust.secret import Secret
 
 _CUT_OVER_POLL_SECONDS, _POLL_SECONDS, _STUCK_POLL_SECONDS = 0.5, 2, 20
+_MAX_QUICK_POLLS = 120
+"""Git hosts limit request rates, and a second matters little in a long cut-over."""
 _PROGRESS_SECONDS = 15
 _FOLLOW_UP_PULLS = 10
 """The pulls after a provider has moved, in which the vault and the nodes exchange new logins."""
@@ -86,14 +88,14 @@ def start_workers(installed: Installation, now: int, *, retry: bool) -> bool:
                     *(sys.executable, "-P", "-m", "gitmesh", "pull", f"--transfer={id_}"),
                 )
             else:
-                _TransferWorker(installed, root, id_, lambda: now).advance()
+                _TransferWorker(installed, root, id_, lambda: now, lambda _: None).advance()
         return not has_systemd(installed.root) and load_journals(root) != before
 
 
-def run_worker(installed: Installation, id_: str) -> None:
+def run_worker(installed: Installation, id_: str, log: Callable[[str], None]) -> None:
     """Work on a transfer until it has an outcome, then have the node apply that outcome."""
     with RootDir(installed.root) as root:
-        worker = _TransferWorker(installed, root, id_, lambda: int(time.time()))
+        worker = _TransferWorker(installed, root, id_, lambda: int(time.time()), log)
         while (delay := worker.advance()) is not None:
             time.sleep(delay)
         journal = load_journals(root).get(id_)
@@ -110,10 +112,17 @@ class _TransferWorker:
     _bundle: OpenedBundle
     _executor: Executor
 
-    def __init__(self, installed: Installation, root: RootDir, id_: str, clock: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        installed: Installation,
+        root: RootDir,
+        id_: str,
+        clock: Callable[[], int],
+        log: Callable[[str], None],
+    ) -> None:
         self._installed, self._root, self._id, self._clock = installed, root, id_, clock
         self._peers: dict[str, TransferProgress] = {}
-        self._bundle_name = ""
+        self._log, self._bundle_name, self._quick_polls = log, "", 0
         self._published: object = None
         self._shown_at = time.monotonic()
 
@@ -167,20 +176,33 @@ class _TransferWorker:
             if isinstance(step, AwaitPeers):
                 self._serve()
                 return self._await(step)
-            self._check_obstacle(step.phase)
-            copies = step.phase in (Phase.READY, Phase.STAGED) and executor.incoming
-            has_data = executor.incoming or executor.outgoing
-            if step.phase is Phase.OFFERED and has_data and has_systemd(self._root.path):
-                install_package("rsync")
-            elif step.phase is Phase.STOPPED:
-                self._serve()  # after a reboot
-            elif copies and executor.outgoing:
-                self._serve()  # let the peers copy at the same time
-                self._publish()
-            executor.enter(step, self._remote_exports() if copies else {}, self._clock())
-            if copies and step.phase is Phase.READY:
-                self._read_peers()
+            self._enter(step)
         return None
+
+    def _enter(self, step: Enter) -> None:
+        executor, phase = self._executor, step.phase
+        self._check_obstacle(phase)
+        copies = phase in (Phase.READY, Phase.STAGED) and executor.incoming
+        if (
+            phase is Phase.OFFERED
+            and (executor.incoming or executor.outgoing)
+            and has_systemd(self._root.path)
+        ):
+            install_package("rsync")
+        elif phase is Phase.STOPPED:
+            self._serve()  # after a reboot
+        elif copies and executor.outgoing:
+            self._serve()  # let the peers copy at the same time
+            self._publish()
+        self._note("copying")
+        self._shown_at = time.monotonic()
+        # Let a running pull finish before the stop, or it would delay the report of that stop.
+        stops = phase is Phase.STOPPED and executor.journal.writers
+        with exclusive_lock(self._root.path / HOME) if stops else nullcontext():
+            executor.enter(step, self._remote_exports() if copies else {}, self._clock())
+        self._log(f"{executor.transfer.assignment}: transfer {self._id} is {phase}")
+        if copies and phase is Phase.READY:
+            self._read_peers()
 
     def _read_peers(self) -> None:
         transfer = self._executor.transfer
@@ -230,7 +252,8 @@ class _TransferWorker:
         self._executor.record(error=f"{', '.join(absent)} is paused or not reporting" * bool(absent))
         everyone = (self._own, *(self._peers.get(each) for each in step.nodes), *self._peers.values())
         if not absent and all(has_reached(each, Phase.READY) for each in everyone):
-            return _CUT_OVER_POLL_SECONDS
+            self._quick_polls += 1
+            return _CUT_OVER_POLL_SECONDS if self._quick_polls < _MAX_QUICK_POLLS else _POLL_SECONDS
         return _STUCK_POLL_SECONDS if any(each and each.error for each in everyone) else _POLL_SECONDS
 
     def _fail(self, error: Exception) -> float:
@@ -238,6 +261,8 @@ class _TransferWorker:
         executor, fix = self._executor, isinstance(error, TransferError) and error.command
         lines = (*(str(error) or repr(error)).splitlines(), *([f"try: {fix}"] if fix else ()))
         why = without_secrets(f"on {executor.node}, {'; '.join(map(str.strip, lines))}", self._bundle)[:1000]
+        if why != self._own.error:
+            self._log(f"{executor.transfer.assignment}: transfer {self._id} failed {why}")
         is_down = has_reached(self._own, Phase.STOPPED) or (
             self._own.phase is Phase.READY and is_fenced(self._root.path, executor.transfer.as_)
         )

@@ -16,6 +16,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER, UNIT_DESCRIPTION_PREFIX, UNIT_HEADER
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.host.data.fence import remove_drop_ins
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER
 from gitmesh.host.node.home import BACKUP_CACHE, BACKUP_UNIT, ETC, HOME, DamagedStateError
@@ -182,6 +183,7 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Calla
             remove_all_images(root)
         for path in units:
             _make_standalone(root, path, kept_in) if kept_in else root.remove(path)
+        remove_drop_ins(root, () if kept_in else started)
         for path in filter(root.exists, map(init_job_rerun.restart_count_file, started)):
             root.remove(path)
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import mmap
 import os
 import shutil
@@ -11,8 +12,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from gitmesh import fsops
+from gitmesh.cli.main import cli
 from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.core.model.transfer import TransferProgress
@@ -177,6 +180,23 @@ def test_move_keeps_every_write_and_both_copies(site: Site) -> None:
     assert site.path(OLD, site.progress(OLD).kept["data"][1:] + "/log").read_text() == left
 
 
+def test_data_set_aside_in_a_mount_point_can_be_purged(site: Site) -> None:
+    with small_disk(disk := site.path(OLD, DISK)):
+        shutil.copytree(site.path(OLD), disk, dirs_exist_ok=True)
+        site.place()
+        site.assert_runs_on(OLD, DISK)
+        kept = site.progress(OLD).kept["data"]
+        assert site.path(OLD, f"{kept[1:]}/log").read_text() == "x"
+        site.deploy()
+        orphans = json.loads(site.world.deployed()["record.json"])["orphans"]
+        git(site.world.mesh, "fetch", "-q")
+        done = CliRunner().invoke(cli, ["purge", *orphans, "--yes", f"--repo={site.world.mesh}"])
+        assert done.exit_code == 0, done.output
+        site.deploy()
+        site.assert_runs_on(OLD, DISK)
+        assert not site.path(OLD, kept[1:]).exists() and not site.path(OLD).exists()
+
+
 def test_daemon_needs_the_password_and_ends_with_the_transfer(site: Site) -> None:
     site.move()
     site.pull(OLD)
@@ -252,7 +272,7 @@ class Killed(BaseException):
 
 
 @pytest.mark.parametrize("way", ["move", "mount point"])
-@pytest.mark.parametrize("stride", [23, pytest.param(1, marks=pytest.mark.system)])
+@pytest.mark.parametrize("stride", [41, pytest.param(1, marks=pytest.mark.system)])
 def test_transfer_resumes_after_a_kill(original: World, way: str, stride: int) -> None:
     """Kill the node before each change to a journal, a fence, an expectation or the data."""
     left = 0

@@ -100,6 +100,7 @@ class DirectoryTarget(Struct, frozen=True):
         free = shutil.disk_usage(inbox).free + _disk_usage(inbox)
         needed = size + min(size // 10, _MAX_RESERVE_BYTES)
         if free < needed:
+            self.discard()
             raise TransferError(
                 f"the disk of {self.context.root.shown(self._location)} has {free // 10**6:,} MB free, but "
                 f"the copy needs {needed // 10**6:,} MB; free up space there"

@@ -62,14 +62,15 @@ def track_changes(folder: Path, changes: Path, *, final: bool) -> None:
     """Start tracking writes to `folder`, or if `final`, list the files written since in the folder `changes`.
 
     rsync misses writes through a memory map, because only the first write to a clean page updates the file's
-    times. Flushing makes all pages clean, so every file written later has a newer change time.
+    times. Flushing makes all pages clean, so every file written later has a newer change time. tmpfs
+    has no clean pages, so all its files are listed.
     """
     since = changes / "since"
     if not since.exists():
         fsops.make_directory(changes, 0o700)
         fsops.write(since, str(int(time.time()) - 2).encode())  # file times come from a coarser clock
     if final:
-        newer = ("-type", "f", "-newerct", f"@{since.read_text()}")
+        newer = ("-type", "f", "(", "-newerct", f"@{since.read_text()}", "-o", "-fstype", "tmpfs", ")")
         run_to_end("find", f"{folder}/", *newer, "-fprintf", f"{changes}/files", r"./%P\0")
         run_to_end("sync", f"{changes}/files", str(changes))
     else:
