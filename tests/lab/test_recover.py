@@ -90,7 +90,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         site = Site(booted, password_in(output))
         (booted[LAPTOP].home / "password").write_text(site.password)
         site.run(
-            f"touch written; systemd-run -E SSL_CERT_FILE -p StandardOutput=append:/root/written "
+            f"touch written; systemd-run -E SSL_CERT_FILE -p StandardError=null -p StandardOutput=append:/root/written "
             f"{CLIENT} write {SITE}"
         )
         site.run(f"cd example && gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL}")

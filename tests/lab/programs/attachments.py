@@ -31,7 +31,7 @@ def write() -> None:
     TOKEN.write_text(
         json.loads(call(f"{API}/users/admin/tokens", '{"name": "lab", "scopes": ["all"]}'))["sha1"]
     )
-    call(f"{API}/user/repos", '{"name": "notes", "auto_init": true}')
+    call(f"{API}/user/repos", '{"name": "notes"}')
     call(ISSUES, '{"title": "Attachments"}')
     for number in itertools.count():
         part = f'Content-Disposition: form-data; name="attachment"; filename="{number}.txt"'
