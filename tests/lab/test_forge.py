@@ -48,11 +48,11 @@ class Scene:
     def run(self, line: str) -> str:
         return run_on_laptop(self.lab, f"export GITEA_TOKEN=$(cat token) && cd example && {line}").said
 
-    def propose(self, line: str, *, passes: bool = True) -> int:
+    def propose(self, line: str) -> int:
         """Run a command that opens a pull request, run its check, and return its number."""
         number = int(re.findall(r"/pulls/(\d+)", self.run(line))[0])
         job = self.runner.run_next("pull_request")
-        assert job.passed is passes, job.log
+        assert job.passed, job.log
         return number
 
     def merge(self, number: int) -> str:
@@ -94,7 +94,14 @@ def test_one_command_migrates_without_a_restart(scene: Scene, record_property: R
 
 
 def test_bad_pull_request_cannot_merge(scene: Scene) -> None:
-    number = scene.propose(f"gitmesh unassign gitmesh-vault {SERVER} --pr", passes=False)
+    scene.run(
+        f"git switch -qc bad && git rm -q assignments/{SERVER}/gitmesh-vault.yaml && "
+        "git commit -qm 'Remove the vault' && git push -q origin bad && git switch -q main"
+    )
+    request = {"head": "bad", "base": "main", "title": "Remove the vault"}
+    number = scene.gitea.api("POST", f"/repos/{REPOSITORY}/pulls", request)["number"]
+    job = scene.runner.run_next("pull_request")
+    assert not job.passed and "refused[" in job.log, job.log
     with pytest.raises(ForgeError):
         scene.gitea.merge(REPOSITORY, number, force=True)
 
