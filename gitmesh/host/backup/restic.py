@@ -54,7 +54,8 @@ class BackupCause(StrEnum):
 
 _PATTERNS = {
     BackupCause.LOCKED: r"is already locked",
-    BackupCause.FULL: r"insufficient storage|quota|Save\(.*(no space|storage ?full|\(507\))",
+    # Many servers report a full disk only as a general failure.
+    BackupCause.FULL: r"quota|(Save\(|sftp: ).*(no space|storage ?full|\(50[07]\)|internal error|FX_FAILURE)",
     BackupCause.DISK_FULL: r"no space left",
     BackupCause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
     BackupCause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (re|lost)|x509:",
@@ -64,7 +65,7 @@ _PATTERNS = {
 """restic's messages, most specific first. Version 0.14 exits with 1 for all of them."""
 _SUMMARIES = {
     BackupCause.LOCKED: "the repository is locked",
-    BackupCause.FULL: "the storage is full",
+    BackupCause.FULL: "the storage is full or cannot write",
     BackupCause.DISK_FULL: "the node's disk is full",
     BackupCause.DENIED: "the storage denied access",
     BackupCause.UNREACHABLE: "the storage is unreachable",
