@@ -15,6 +15,7 @@ from gitmesh.host.data.remarks import current_remarks
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import redact_condition, without_secrets
+from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers.provision import ProvisionResult
@@ -179,6 +180,7 @@ def _add_findings(
         found = [*found, PullFinding(disk_full(node.name))]
     result.transfers = reported_progress(node, is_paused=result.paused is not None)
     result.remarks += current_remarks(node.root, node.now)
+    found = [each for each in found if not _is_planned_outage(node, bundle, each.condition)]
     found = [_redact_finding(node, each, bundle) for each in (*found, *transfer_findings(node))]
     outbox, declaration = load_outbox(node.root), None if bundle is None else bundle.declaration
     before = last_reported(outbox, node.name, "conditions", Condition)
@@ -188,6 +190,14 @@ def _add_findings(
     result.failed = to_format1.failed_entries(found, result.conditions)
     result.remarks += to_format1.remarks(result.conditions)
     result.keys = {identity: each.made for identity, each in node.state.keys().items()}
+
+
+def _is_planned_outage(node: LocalNode, bundle: OpenedBundle | None, condition: Condition) -> bool:
+    """Return whether a provider does not respond because a transfer has stopped it."""
+    spec = bundle.declaration.assignments.get(condition.subject) if bundle else None
+    return (
+        condition.reason is Reason.BACKEND_DOWN and spec is not None and is_fenced(node.root.path, spec.as_)
+    )
 
 
 def _redact_finding(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) -> PullFinding:
