@@ -31,6 +31,8 @@ SHORT_SECONDS = 60
 MAX_RETRIES = 8
 """How often restic may retry one request before the command is abandoned."""
 _INCOMPLETE_SNAPSHOT = 3
+_NO_BUCKET = "The specified bucket does not exist"
+"""A permanent error that restic 0.18 retries."""
 
 
 class BackupCause(StrEnum):
@@ -59,7 +61,7 @@ _PATTERNS = {
     BackupCause.DISK_FULL: r"no space left",
     BackupCause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
     BackupCause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (re|lost)|x509:",
-    BackupCause.MISSING: r"unable to open config file.*(does not exist|no such file)",
+    BackupCause.MISSING: rf"unable to open config file.*(does not exist|no such file)|{_NO_BUCKET}",
     BackupCause.CORRUPT: r"verification fail|invalid data|contains errors|not (match|exist|found in)",
 }
 """restic's messages, most specific first. Version 0.14 exits with 1 for all of them."""
@@ -215,6 +217,8 @@ class Repository(Struct, frozen=True):
 
     def _explain(self, command: str, output: str, *, timed_out: bool) -> BackupError:
         """Return the error that restic's `output` describes."""
+        # restic may exit after the first line of ssh's warning banner.
+        output = re.sub("@{20,}", "host key verification failed", output)
         lines = re.sub(r"://[^/\s]*@", "://", output).strip().splitlines()
         for cause, pattern in _PATTERNS.items():
             if line := next((each for each in reversed(lines) if re.search(pattern, each, re.I)), None):
@@ -234,7 +238,7 @@ def _finish(process: subprocess.Popen[bytes], errors: IO[bytes], limit: float) -
                 with suppress(subprocess.TimeoutExpired):
                     return process.communicate(timeout=min(left, 1))[0]
                 retries = Counter(re.findall(r"^(.*) returned error, retrying", _tail(errors), re.MULTILINE))
-                if max(retries.values(), default=0) >= MAX_RETRIES:
+                if max(retries.values(), default=0) >= MAX_RETRIES or _NO_BUCKET in _tail(errors):
                     break
             return None
         finally:
