@@ -15,8 +15,11 @@ from gitmesh.cli.output.commit_hints import PROPOSING
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
-def pr_option(command: Command) -> Command:
-    """Add --pr to a command that has --repo and saves its edits with `write_changes`."""
+def pr_option(command: Command, draft: str = "") -> Command:
+    """Add --pr to a command that has --repo and saves its edits with `write_changes`.
+
+    `draft` is an uncommitted file that the command completes. `{name}` stands for the parameter `name`.
+    """
 
     @click.option("--pr", is_flag=True, help="Commit the change on a branch and open a pull request.")
     @wraps(command)
@@ -26,12 +29,12 @@ def pr_option(command: Command) -> Command:
             return
         click.get_current_context().meta[PROPOSING] = True
         with report_errors_as(options.get("form", "text")):
-            _run_and_propose(command, options)
+            _run_and_propose(command, options, draft.format_map(options))
 
     return run
 
 
-def _run_and_propose(command: Command, options: dict[str, Any]) -> None:
+def _run_and_propose(command: Command, options: dict[str, Any], draft: str) -> None:
     from msgspec import to_builtins
 
     from gitmesh.app.workspace.checkout import open_mesh
@@ -40,7 +43,7 @@ def _run_and_propose(command: Command, options: dict[str, Any]) -> None:
     from gitmesh.report.safe import safe
 
     folder = open_mesh(options["repo"], quiet=True).folder
-    prepare_proposal(folder)
+    prepare_proposal(folder, draft)
     # JSON output is held back, so that the pull request becomes part of the same document.
     is_json, output = options.get("form") == "json", StringIO()
     with recording_writes() as paths:

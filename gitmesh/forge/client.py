@@ -170,7 +170,11 @@ class ApiClient:
         return {
             401: (ForgeProblem.BAD_TOKEN, "the token is invalid or has expired", hint),
             403: (ForgeProblem.FORBIDDEN, "the token lacks a scope or its user lacks a permission", hint),
-            404: (ForgeProblem.NOT_FOUND, "the object does not exist or is hidden from the token", hint),
+            404: (
+                ForgeProblem.NOT_FOUND,
+                "the object does not exist or is hidden from the token",
+                "check the URL, and that the token and its user have access",
+            ),
         }.get(status, (ForgeProblem.INVALID, "the forge rejected the request", ""))
 
     def _printable(self, text: str) -> str:

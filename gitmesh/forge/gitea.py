@@ -58,6 +58,7 @@ class Gitea(Forge):
             request = ("PUT", f"/collaborators/{name}")
             yield self.plan_call("reader", f"let {name} read", request, {"permission": "read"})
         if self.api.find(f"/orgs/{self.owner}") is None:
+            self.api.request("GET", f"/users/{self.owner}")  # a dry run must also reject an unknown owner
             return
         teams = {each["name"] for each in self.read("/teams")}
         for team in origin.read("/teams"):

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.ci.status_token import edit_status_token
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.mesh_forge import self_hosting_warning
 from gitmesh.cli.main import cli
+from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import open_forge
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.forge.mock_forges import TOKEN, MockForge, running_mock
+from tests.real import PROJECT
 
 SET = "set gitea@athens workers 4"
 ASSIGNMENT = "assignments/athens/gitea.yaml"
@@ -104,3 +108,38 @@ def test_a_forge_inside_the_mesh_is_recognised(tmp_path: Path) -> None:
     assert self_hosting_warning(resolution, "https://git.example.org/a/b")
     assert self_hosting_warning(resolution, f"http://10.7.0.11:{port}/a/b")
     assert not self_hosting_warning(resolution, "http://10.7.0.11/a/b")
+
+
+def test_a_squashed_branch_is_not_proposed_again(clone: Path) -> None:
+    git(clone, "switch", "-qc", "topic")
+    run_with_pr(clone, SET)
+    squashed = git(clone, "commit-tree", "-p", "main", "-m", "Squash", "HEAD^{tree}")
+    git(clone, "push", "-q", "../origin", f"{squashed}:main")
+    run_with_pr(clone, "set gitea@athens workers 5", code=1)
+
+
+def test_a_frozen_origin_gets_no_branch(clone: Path) -> None:
+    git(clone, "push", "-q", "origin", "HEAD:refs/gitmesh/moved")
+    run_with_pr(clone, SET, code=1)
+
+
+def test_an_import_is_not_pushed_without_confirmation(clone: Path) -> None:
+    file = clone.with_name("compose.yaml")
+    file.write_text(f"services: {{web: {{image: 'localhost/web:1@sha256:{'0' * 64}'}}}}\n")
+    run_with_pr(clone, f"import compose {file} --name app", code=2)
+    assert not git(clone, "status", "--porcelain")
+
+
+def test_a_node_with_a_token_is_proposed_by_accept(clone: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    options = ["corinth", "--pr", f"--repo={clone}"]
+    assert CliRunner().invoke(cli, ["node", "add", *options, "--address=10.7.0.14"]).exit_code == 2
+    (clone / "nodes/corinth.yaml").write_text("address: 10.7.0.14\n")
+    monkeypatch.setattr("gitmesh.cli.commands.node.verify_enrolment", lambda *_: sys.exit(42))
+    assert CliRunner().invoke(cli, ["node", "accept", *options]).exit_code == 42
+
+
+def test_a_bad_status_token_does_not_ask_for_the_scopes_of_setup(mock: MockForge) -> None:
+    forge = open_forge("github", f"{mock.url}/acme/mesh", "expired")
+    with pytest.raises(ForgeError) as refused:
+        edit_status_token(open_mesh(PROJECT / "mesh-repo-template"), forge)
+    assert forge.scopes not in refused.value.message

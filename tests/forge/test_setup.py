@@ -155,6 +155,8 @@ def test_frozen_repository_accepts_no_deploy_or_push(world: World, monkeypatch: 
     with pytest.raises(subprocess.CalledProcessError) as refused:
         world.commit_push()
     assert "git remote set-url origin /new.git" in refused.value.stderr
+    status = gitmesh("status", "--repo", world.mesh)
+    assert status.exit_code == 1 and "git remote set-url origin /new.git" in status.output
 
 
 def test_dry_run_and_refusals_change_nothing(operator: Operator) -> None:
@@ -162,6 +164,7 @@ def test_dry_run_and_refusals_change_nothing(operator: Operator) -> None:
     before = world.refs()
     planned = {each["setting"] for each in operator.setup(0, "--dry-run")["changes"]}
     assert {"repository", "files", "freeze", "history", "protection"} <= planned
+    assert operator.run("forge", "setup", f"{forge.server}/nobody/mesh", "--dry-run").exit_code == 1
     assert forge.repository() is None
     operator.gitea.api("POST", "/orgs/acme/repos", {"name": forge.name, "auto_init": True})
     operator.setup(3)

@@ -18,6 +18,7 @@ from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.model.controller_job import is_deploy
 from gitmesh.core.model.reference import with_placeholders
 from gitmesh.forge.base import Forge
+from gitmesh.forge.client import ApiClient
 from gitmesh.forge.connect import open_forge
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.edit import drop, put
@@ -41,11 +42,12 @@ def edit_status_token(checkout: Checkout, forge: Forge | None) -> MeshEdit:
     if forge is None:
         changes = {path: blob or None, f"handed/{secret}.yaml": None}
         return MeshEdit(checkout, changes, notes=["also revoke the token on the forge"])
-    forge.read()  # reject a mistyped token now, because the controller only logs a warning
+    # Reject a mistyped token now, because the controller only logs a warning.
+    hint = "create a token with the access that `gitmesh forge token --help` lists"
+    ApiClient(forge.api_url, forge.token, hint).request("GET", forge.path)
     login = Secret(f"{forge.kind} {forge.url} {forge.token}")
     edit = hand_secret(checkout.with_files({path: blob}), secret, lambda: login)
-    # The last note would commit the secret without the module.
-    return replace(edit, checkout=checkout, changes={path: blob, **edit.changes}, notes=edit.notes[:-1])
+    return replace(edit, checkout=checkout, changes={path: blob, **edit.changes})
 
 
 def open_status_forge() -> Forge:

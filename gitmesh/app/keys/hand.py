@@ -53,7 +53,7 @@ def hand_secret(
         *affix_notes,
         *_replacement_warnings(checkout, readers),
         *left_out,
-        f"git add {path} && git commit  # the vault reads the value after the next deploy",
+        "the vault reads the value after the next deploy",
     )
     return MeshEdit(checkout, changes, sorted(readers), notes)
 

@@ -18,7 +18,7 @@ from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_ind
 from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, remote_branch_files
-from gitmesh.app.workspace.origin import open_origin, operator_access, scratch_repo
+from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access, scratch_repo
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import has_verification_code
@@ -51,7 +51,7 @@ from gitmesh.report.wording import join_with_and, short_time
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration
-from gitmesh.trust.documents import NodeState, Report, Root, Slice
+from gitmesh.trust.documents import MOVED_REF, NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.trust.verify import Bundle, Head, verify_report
@@ -203,7 +203,9 @@ def _fetch_refs(
     """
     with scratch_repo() as cache:
         ref = f"refs/heads/{branch}"
-        tips = fetch(cache, origin, [ref, _MAIN], access=access, newest=True)
+        tips = fetch(cache, origin, [ref, _MAIN, MOVED_REF], access=access, newest=True)
+        if mailbox and MOVED_REF in tips:  # reports would be compared with an outdated deployment
+            raise moved_origin_error(cache, tips[MOVED_REF])
         if ref not in tips:
             shown = without_credentials(origin)
             raise CommandError(

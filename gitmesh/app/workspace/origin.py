@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.workspace.local_git import clone_origin_url, state_folder
+from gitmesh.app.workspace.local_git import clone_origin_url, git_output, state_folder
 from gitmesh.repo.git.run import Access
 
 if TYPE_CHECKING:
@@ -46,6 +47,16 @@ def open_origin(
         access=access,
         restored=restored,
         on_wait=announce_lock_wait,
+    )
+
+
+def moved_origin_error(repository: Path, marker: str) -> CommandError:
+    """Return the error for an origin that `forge setup` froze with the commit `marker`."""
+    url = git_output(repository, "log", "-1", "--format=%s", marker) or "URL"
+    return CommandError(
+        "this clone's origin is frozen, because the mesh has moved\n"
+        "once `gitmesh forge setup` has copied the repository, update this clone",
+        f"git remote set-url origin {shlex.quote(url)} && git pull",
     )
 
 

@@ -14,9 +14,11 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.app.workspace.origin import moved_origin_error
 from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import FORGES, normalise_url, open_forge
 from gitmesh.repo.git.tree import open_tree, unadded_files
+from gitmesh.trust.documents import MOVED_REF
 
 _PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
 
@@ -35,19 +37,36 @@ class PushedBranch(Struct, frozen=True):
         return f"pushed the branch {self.branch}, but {self.problem}\nopen the pull request yourself{link}"
 
 
-def prepare_proposal(folder: Path) -> None:
-    """Update main before an edit. Raise CommandError if the edit could publish or depend on other work."""
+def prepare_proposal(folder: Path, draft: str = "") -> None:
+    """Update main before an edit. Raise CommandError if the edit could publish or depend on other work.
+
+    The file `draft` may be uncommitted, because the edit completes it.
+    """
     clone = OperatorClone(folder)
     branch = clone.branch()
     changed = clone.git("diff", "--name-only", "HEAD", "--").splitlines()
     mesh_files = {*open_tree(folder).files, *open_tree(folder, "HEAD").files}
-    if paths := sorted(mesh_files & {*changed, *unadded_files(folder)}):
+    if paths := sorted((mesh_files - {draft}) & {*changed, *unadded_files(folder)}):
         raise CommandError(
             f"--pr cannot be used while mesh files have uncommitted changes: {', '.join(paths)}\n"
             "stash them, or commit them on a branch to include them in the pull request"
         )
+    if clone.run_git("fetch", "--quiet", "origin", MOVED_REF).returncode == 0:
+        raise moved_origin_error(folder, "FETCH_HEAD")
     if branch == "main":
         clone.fast_forward()
+    elif _is_squashed(clone):
+        raise CommandError(f"the branch {branch} is already merged; nothing was written", "git switch main")
+
+
+def _is_squashed(clone: OperatorClone) -> bool:
+    """Return whether main has this branch's changes but not its commits, so that further edits conflict."""
+    clone.git("fetch", "--quiet", "origin", failed="cannot fetch from origin", fix="git fetch")
+    edited, different = (
+        set(clone.run_git("diff", "--name-only", "--no-renames", each, "--").stdout.splitlines())
+        for each in ("origin/main...HEAD", "origin/main..HEAD")
+    )
+    return bool(edited) and edited.isdisjoint(different)
 
 
 def propose(folder: Path, title: str, paths: Collection[str]) -> PushedBranch:

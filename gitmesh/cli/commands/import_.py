@@ -9,9 +9,11 @@ import click
 
 from gitmesh.app.compose_import.result import NothingImportedError
 from gitmesh.app.compose_import.run import import_compose
+from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.commit_hints import is_proposing
 from gitmesh.cli.output.import_result import print_failure, print_json, print_text
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
@@ -53,12 +55,17 @@ def compose(
     questions for you, and settings that were left out. The exit code is 1 if anything was left out.
 
     Recognised secrets are neither written nor shown. All other values are written in plain text, so review
-    the module before you commit.
+    the module before you commit. --pr pushes it immediately, and therefore needs --yes.
 
     Importing again shows the changes in the Compose files, and --yes applies them. Your own edits are kept,
     and so are settings that were removed from the Compose files.
     """
     with report_errors_as(form):
+        if is_proposing() and not (yes or dry_run):
+            raise UsageError(
+                "--pr would push any unrecognised secrets in plain text\n"
+                "review the module with --dry-run, then pass --yes"
+            )
         try:
             result = import_compose(
                 open_to_edit(repo),

@@ -43,7 +43,7 @@ _NAME_RULE = "a name of at most 63 characters: a-z, 0-9 and inner hyphens"
 @click.option(
     "--mailbox",
     help="URL of the repository that nodes push reports to. On a forge, use a second repository with "
-    "Actions disabled. Default with --forge bare: the origin.",
+    "Actions disabled. Default: ORIGIN-mailbox, or the origin with --forge bare.",
 )
 @click.option(
     "--approve",
@@ -92,9 +92,8 @@ def init(
     forge = _option_or_prompt(forge, "--forge", "git host", _FORGES)
     ci = ci_files(forge, deploy=controller == "ci")
     origin = _option_or_prompt(origin, "--origin", "URL of the mesh repository")
-    mailbox = mailbox or (origin if forge == "bare" else None)
-    mailbox = _option_or_prompt(
-        mailbox, "--mailbox", "URL of an empty repository for node reports, with Actions disabled"
+    mailbox = mailbox or (
+        origin if forge == "bare" else f"{origin.rstrip('/').removesuffix('.git')}-mailbox.git"
     )
     for option, url in (("--origin", origin), ("--mailbox", mailbox)):
         scheme, separator, _ = url.partition("://")

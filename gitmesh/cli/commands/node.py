@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from pathlib import Path
 
 import click
@@ -103,6 +104,11 @@ def add(
 
     The first node added without `--address` creates a private WireGuard network, and later nodes join it.
     """
+    if host is None and is_proposing():
+        raise UsageError(
+            "--pr needs --on, because the node has no keys yet\n"
+            "omit --pr here, and pass it to `gitmesh node accept`"
+        )
     _check_token_options(host, token_file)
     checkout = open_mesh(repo)
     check_node_name(checkout, name)
@@ -190,7 +196,7 @@ def _offer_pull_request(folder: Path, file: NodeFile) -> None:
     "that the node printed.",
 )
 @credentials_option
-@pr_option
+@partial(pr_option, draft="nodes/{name}.yaml")
 @repo_option
 def accept(
     name: str, fingerprint: str | None, document: Path | None, credentials: Path | None, repo: Path | None

@@ -70,11 +70,12 @@ def test_each_mesh_has_an_id_of_its_own(tmp_path: Path) -> None:
 
 def test_prompts_for_missing_options(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.cli.commands.init._on_a_terminal", lambda: True)
-    order = ["--name", "--domain", "--forge", "--origin", "--mailbox", "--approve", "--node", "--address"]
+    order = ["--name", "--domain", "--forge", "--origin", "--approve", "--node", "--address"]
     given = [GITHUB[each] for each in order]
     done = CliRunner().invoke(cli, ["init", str(tmp_path / "hellas")], input="\n".join(given) + "\n")
     assert done.exit_code == 0, done.output
     assert "approval mode (merge, operators)" in done.output
+    assert f"mailbox: {GITHUB['--mailbox']}" in (tmp_path / "hellas/mesh.yaml").read_text()
     flags = tmp_path / "by-flags"
     init(flags, GITHUB)
     without = {path: blob for path, blob in file_contents(flags).items() if path != "mesh.yaml"}
@@ -138,7 +139,6 @@ def test_without_a_terminal_each_missing_answer_is_named(tmp_path: Path, missing
         (GITHUB | {"--forge": "gitea", "--controller": "ci"}, 2, "GitHub or GitLab"),
         ({"--origin": "http://git.example.org/hellas.git"}, 2, "--origin"),
         ({"--mailbox": "git://git.example.org/mailbox.git"}, 2, "--mailbox"),
-        ({"--forge": "github"}, 2, "--mailbox"),
         ({"--forge": "github", "--mailbox": BARE["--origin"]}, 2, "--mailbox"),
     ],
 )
