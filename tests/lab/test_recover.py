@@ -13,8 +13,11 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
 from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
 from tests.lab.lab import Lab
+from tests.lab.network import WORLD
+from tests.lab.test_forge import in_network_of
 from tests.lab.test_quick_start import (
     LAPTOP,
     SECOND,
@@ -90,7 +93,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         site = Site(booted, password_in(output))
         (booted[LAPTOP].home / "password").write_text(site.password)
         site.run(
-            f"touch written; systemd-run -E SSL_CERT_FILE -p StandardError=null -p StandardOutput=append:/root/written "
+            f"touch written; systemd-run -E SSL_CERT_FILE -p StandardError=null "
+            f"-p StandardOutput=append:/root/written "
             f"{CLIENT} write {SITE}"
         )
         site.run(f"cd example && gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL}")
@@ -158,8 +162,29 @@ def test_site_returns_after_all_machines_are_destroyed(site: Site, record_proper
     site.assert_restored(before, after)
     sign_in(site.booted, SITE, site.password)
     site.run("cd example && gitmesh backup run --verify")
+    site.run(f"cd example && gitmesh node revoke {SECOND} && git commit -m 'Rotate secrets' && git push")
     site.await_health()
     assert points() > earlier
     assert not site.booted["corinth"].shell(
         "find /etc /root /run /srv -name root.key -o -name '*recovery.age'"
     )
+
+
+def test_mesh_on_a_forge_is_recovered_through_pull_requests(site: Site) -> None:
+    with in_network_of(site.booted.network.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
+        (site.booted[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
+        token = "GITEA_TOKEN=$(cat ~/forge-token)"
+        site.run(
+            f"cd example && {token} gitmesh forge setup {forge.url}/acme/mesh --ssh-key ~/.ssh/id_ed25519.pub"
+        )
+        forge.api("PATCH", "/repos/acme/mesh/branch_protections/main", {"enable_status_check": False})
+        before, after = site.take_point()
+        site.destroy("corinth", successor="argos")
+        command = f"{token} {RECOVER.replace(f'21 --lost {SECOND}', '23')}"
+        for number in (1, 2):
+            for _ in range(2):  # a run before the merge opens no further pull request
+                output = run_on_laptop(site.booted, command, check=False).said
+                assert f"/pulls/{number}" in output, output
+            forge.merge("acme/mesh", number, "squash")
+        site.run(command)
+        site.assert_restored(before, after)

@@ -41,6 +41,9 @@ def await_restore(
                 if is_running(status, ids):
                     return True
                 causes = _causes(status, {*ids, *map(node_of, ids)})
+                # An older report describes the loss that this deployment repairs.
+                behind = {each.node for each in status.nodes if not each.has_accepted(status.seq)}
+                causes = [each for each in causes if node_of(each.condition.subject) not in behind]
                 failing = _track_failures(causes, failing)
                 lines = set(map(describe_cause, causes))
             for line in sorted(lines - shown):

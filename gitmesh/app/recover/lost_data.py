@@ -46,7 +46,7 @@ def plan_lost_services(
         taken.add(target)
         module = mesh.modules[each.module]
         data = [name for name, at in data_nodes(checkout, id_).items() if at in gone]
-        if "mesh-vault" in each.holds or not (data or target != id_):
+        if {"mesh-vault", "mesh-git"} & set(each.holds) or not (data or target != id_):
             continue
         # An SQL server is refilled by its applications' restores.
         adapters = {one.provisioner.adapter for one in module.provides.values() if one.provisioner}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import shlex
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -172,8 +173,11 @@ def _clone_backup(folder: Path, lost: Sequence[str]) -> Checkout:
     folder.with_name(BUNDLE).rename(folder / SAVED_BUNDLE)
     clone, checkout = OperatorClone(folder), open_mesh(folder)
     clone.git("fetch", "--quiet", SAVED_BUNDLE, f"{BACKUP}:{BACKUP}")
+    for key, default in {"name": getpass.getuser(), "email": f"hostmaster@{checkout.mesh.domain}"}.items():
+        if clone.run_git("config", f"user.{key}").returncode:  # as in the clone that `start` creates
+            clone.git("config", f"user.{key}", default)
     clone.git("remote", "set-url", "origin", checkout.mesh.origin)
-    if _seat_node(checkout, "mesh-git") not in (checkout.mesh.vault, *lost):
+    if _git_node(checkout) not in (checkout.mesh.vault, *lost):
         clone.fast_forward()
     return open_mesh(folder)
 
@@ -183,7 +187,7 @@ def _plan(
 ) -> RecoveryPlan:
     mesh, node = checkout.mesh, newest_root(checkout.files).root.roles.vault.node
     lost = tuple(sorted(set(options.lost) - {node}))
-    git, controller = (_seat_node(checkout, each) for each in ("mesh-git", "mesh-controller"))
+    git, controller = _git_node(checkout), node_of(checkout.resolve()[0].holders.get("mesh-controller", ""))
     if git in lost or controller in lost or git == node != controller:
         raise RefusedError(f"the lost git host or controller was not on the vault's node {node}\nsee {GUIDE}")
     if not (mesh.nodes[node].wireguard or options.address):
@@ -216,8 +220,9 @@ def _plan(
     )
 
 
-def _seat_node(checkout: Checkout, seat: str) -> str:
-    return node_of(checkout.resolve()[0].holders.get(seat, ""))
+def _git_node(checkout: Checkout) -> str:
+    """Return the node that hosts origin, or "". The seat may still be held after a migration to a forge."""
+    return "" if checkout.mesh.forge else node_of(checkout.resolve()[0].holders.get("mesh-git", ""))
 
 
 def is_node_script(checkout: Checkout, name: str) -> str:

@@ -78,9 +78,13 @@ class MeshRecovery(Struct, frozen=True):
             fsops.remove(self.folder / each)
 
     def _restore_git(self) -> None:
-        if not self.plan.hosts_git:
-            return
         first = self.plan.machine(checkout := self._open())
+        holder = checkout.mesh.assignments.get(checkout.resolve()[0].holders.get("mesh-git", ""))
+        if holder is None or holder.node not in (first.node, *self.plan.lost):
+            return
+        if not self.plan.hosts_git:  # it managed the repository that the forge has replaced
+            write_changes(checkout, {holder.at.file: None})
+            return
         load = (
             'cd $0; cat > mesh.bundle; git --git-dir=. fetch -q mesh.bundle "refs/*:refs/*"; rm mesh.bundle'
         )
@@ -95,7 +99,7 @@ class MeshRecovery(Struct, frozen=True):
             ShellStep(self.folder, f"git remote set-url origin {shlex.quote(start_steps.remote_url(first))}"),
         )
         settings = put(put(checkout.files["mesh.yaml"], ["origin"], first.origin), ["mailbox"], first.origin)
-        draft, _ = open_assignment(checkout, checkout.resolve()[0].holders["mesh-git"])
+        draft, _ = open_assignment(checkout, holder.id)
         draft.put_each("place", {"repo": first.repo, "ssh": f"{GIT_HOME}/.ssh"})
         write_changes(checkout, {"mesh.yaml": settings, draft.path: draft.blob})
 

@@ -140,6 +140,8 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
 def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     yield f"point the DNS records of the lost machines to {plan.public}"
     yield f"cd {shlex.quote(str(folder))} && gitmesh status"
+    for node in plan.lost:
+        yield f"gitmesh node revoke {node}  # then commit and push; status fails until its secrets rotate"
     for each in plan.services:
         module, _, node = each.target.partition("@")
         if each.stranded:

@@ -15,6 +15,7 @@ from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
+from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.fsops import exclusive_lock
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.pause import paused_containers
@@ -30,6 +31,7 @@ from gitmesh.host.backup.state import (
 )
 from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import verify_point
+from gitmesh.host.data.journal import load_journals
 from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDirectory
@@ -58,7 +60,11 @@ class ApplicationBackup(BackupJob):
         self._declared = bundle.declaration.assignments[id_]
         super().__init__(node.root, bundle, id_, self._declared.as_, self._set.passwords)
         self._generation, self.scheduled = len(self._set.passwords), self._set.scheduled
-        self._in_transfer = any(each.as_ == self.identity for each in bundle.declaration.transfers.values())
+        # A finished transfer stays declared until a later deployment, which may need an approval.
+        journals = load_journals(node.root).values()
+        done = {each.transfer.id for each in journals if each.progress.phase is TransferPhase.DONE}
+        transfers = bundle.declaration.transfers.values()
+        self._in_transfer = any(each.as_ == self.identity and each.id not in done for each in transfers)
 
     def backup_due(self) -> int | None:
         if self.root.exists(upgrade_request(self.identity)):

@@ -124,3 +124,6 @@ def test_applications_that_lost_any_data_are_restored_whole(world: World, lost: 
     assert {each.name for each in transfer.spec.parts} == {"data", "config", "database"}
     unsaved = {each.id: each for each in plan_lost_services(checkout, "delphi", lost, lambda _: None)}
     assert unsaved["gitea@athens"].missing and not unsaved["gitea@athens"].fresh
+    if "sparta" in lost:  # the new server must not create an empty database
+        record = checkout.with_files(restore_services(checkout, [*unsaved.values()])).resolve()[0].record
+        assert "database" in record.of(unsaved["gitea@athens"].target).had

@@ -19,7 +19,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.vault.local_reveal import value_in_use
-from tests.cli.commands.test_backup import APP, DATA, MODULE, backup, deploy, gitmesh, notes  # noqa: F401 - a fixture
+from tests.cli.commands.test_backup import APP, DATA, MODULE, backup, deploy, gitmesh, notes, run_on  # noqa: F401 - a fixture
 from tests.cli.test_json_schemas import validated_json
 from tests.world import World, git
 
@@ -93,6 +93,7 @@ def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: Wor
     assert not pull(saved) and is_running(collect_status(saved.mesh), [APP])
     assert note(saved).read_text() == "first" and "notes:1.0" in unit.read_text()
     assert [each.read_text() for each in saved.root("athens").glob(f"{DATA}.replaced-*/note")] == ["second"]
+    assert "point" in run_on(saved, "athens")  # although no deployment has recorded the receipt yet
 
 
 @pytest.mark.real
