@@ -72,7 +72,8 @@ def next_step(
         return AwaitPeers()
     following = _ORDER[_ORDER.index(own.phase) + 1]
     nodes, needed = _prerequisite(transfer, node, following)
-    silent = {name for name in nodes & peers.keys() if now - peers[name].alive > SILENT_SECONDS} - {node}
+    working = (name for name in nodes & current.keys() if current[name].phase not in OUTCOMES)
+    silent = {name for name in working if now - current[name].alive > SILENT_SECONDS}
     awaited = {name for name in nodes - {node} if not has_reached(current.get(name), needed)}
     if needed is Phase.READY:
         awaited |= silent  # do not stop the application for a node that was ready long ago

@@ -248,7 +248,8 @@ class _TransferWorker:
             return None
         self._note(f"waiting for {', '.join(step.nodes)}")
         is_late = self._clock() - self._executor.journal.started > handover.SILENT_SECONDS
-        absent = [each for each in step.nodes if each in step.silent or (is_late and each not in self._peers)]
+        joined = {name for name, each in self._peers.items() if each.attempt == self._own.attempt}
+        absent = [each for each in step.nodes if each in step.silent or (is_late and each not in joined)]
         self._executor.record(error=f"{', '.join(absent)} is paused or not reporting" * bool(absent))
         everyone = (self._own, *(self._peers.get(each) for each in step.nodes), *self._peers.values())
         if not absent and all(has_reached(each, Phase.READY) for each in everyone):

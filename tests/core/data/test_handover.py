@@ -119,3 +119,11 @@ def test_application_is_not_stopped_for_a_silent_node() -> None:
     assert next_step(transfer, "a", ready, peers, 1000) == Enter(Phase.STOPPED)
     peers["b"] = replace(ready, alive=0)
     assert next_step(transfer, "a", ready, peers, 1000) == AwaitPeers(("b",), ("b",))
+
+
+def test_node_that_has_not_joined_a_retry_is_not_silent() -> None:
+    own, peers = (
+        TransferProgress(phase=Phase.OFFERED, attempt=2),
+        {"a": TransferProgress(phase=Phase.ABORTED)},
+    )
+    assert next_step(transfer_between("a", "b", ["a", "b"]), "b", own, peers, 1000) == AwaitPeers(("a",))
