@@ -143,7 +143,7 @@ def change_provider(house: LabMesh, old: str, new: str) -> dict:
 
 def purge(house: LabMesh, name: str) -> None:
     (orphan,) = re.findall(
-        rf"(?m)^(o\d+) +{name} ", house.sh("gitmesh deploy && git fetch -q && gitmesh purge")
+        rf"(?m)^(o\d+) +`?{name}`? ", house.sh("gitmesh deploy && git fetch -q && gitmesh purge")
     )
     house.sh(f"gitmesh purge {orphan} --yes")
     house.deploy("Purge")
@@ -212,22 +212,6 @@ def test_upgrade_resumes_after_a_kill_and_keeps_the_old_cluster(house: LabMesh) 
     house.until("the old cluster is gone", lambda: house.sh(f"ls {OLD}/..") == "data\n")
 
 
-def test_failed_provider_change_survives_a_reboot_and_a_revert(house: LabMesh) -> None:
-    since, connect = len(acknowledged(house)), "\\connect notes_delphi\nSET ROLE notes_delphi;"
-    run_sql(house, f"{connect} CREATE TABLE odd (n int CHECK (version() ~ 'SQL 18')); INSERT INTO odd SELECT")
-    house.sh("gitmesh pin notes@delphi database spare@sparta")
-    house.deploy("Change to a server that cannot load the data")
-    assert await_outcome(house)["phase"] == "aborted"
-    house.lab[FIRST_NODE].cut_power()
-    house.lab[FIRST_NODE].boot()
-    await_writes(house)
-    house.sh("git revert --no-commit HEAD")
-    house.deploy("Revert")
-    house.until("the revert is applied", lambda: house.stands("notes@delphi") == "applied")
-    check_no_write_is_lost(house, "postgres@delphi", since)
-    run_sql(house, f"{connect} DROP TABLE odd")
-
-
 def test_database_follows_a_pin_to_a_new_server_on_the_same_node(house: LabMesh) -> None:
     house.sh("gitmesh assign spare delphi")
     change_provider(house, "postgres@delphi", "spare@delphi")
@@ -242,3 +226,19 @@ def test_earlier_copy_at_the_target_is_kept_until_purged(house: LabMesh) -> None
     purge(house, kept)
     house.until("the earlier copy is gone", lambda: kept not in house.lab["sparta"].shell(listing))
     await_writes(house)
+
+
+def test_failed_provider_change_survives_a_reboot_and_a_revert(house: LabMesh) -> None:
+    since, psql = len(acknowledged(house)), "podman exec hellas.spare.postgres psql -U postgres notes_delphi"
+    table = "CREATE TABLE odd (n int CHECK (version() !~ 'SQL 18')); INSERT INTO odd VALUES (1)"
+    house.lab["sparta"].shell(f'{psql} -c "SET ROLE notes_delphi; {table}"')
+    house.sh("gitmesh pin notes@delphi database postgres@delphi")
+    house.deploy("Change to a server that cannot load the data")
+    assert await_outcome(house)["phase"] == "aborted"
+    house.lab[FIRST_NODE].cut_power()
+    house.lab[FIRST_NODE].boot()
+    await_writes(house)
+    house.sh("git revert --no-commit HEAD")
+    house.deploy("Revert")
+    house.until("the revert is applied", lambda: house.stands("notes@delphi") == "applied")
+    check_no_write_is_lost(house, "spare@sparta", since)

@@ -14,6 +14,7 @@ from gitmesh.core.model.frozen_text import NOBODYS_LOGIN, PURGED_IS_BACK
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.host.adapters.base import (
     IDENTITY,
+    REPLACED_DATABASE,
     Adapter,
     Backend,
     BackendDownError,
@@ -216,7 +217,8 @@ def _removal_message(each: ServedRequirement) -> str:
 
 
 def _remove_at_backend(adapter: Adapter, backend: Backend, consumer: Consumer) -> None:
-    adapter.remove(backend, consumer)
+    if not REPLACED_DATABASE.fullmatch(consumer.as_):
+        adapter.remove(backend, consumer)
 
 
 def _purge_at_backend(adapter: Adapter, backend: Backend, consumer: Consumer) -> None:

@@ -126,6 +126,13 @@ def root(tmp_path):
         yield opened
 
 
+def filter_dumps(root, monkeypatch, command):
+    for program in ("pg_dump", "mariadb-dump"):
+        script = f'#!/bin/sh\nPATH=${{PATH#*:}}\n{program} "$@" | {command}\n'
+        root.write(f"bin/{program}", script.encode(), 0o755)
+    monkeypatch.setenv("PATH", root.shown("bin"), prepend=":")
+
+
 def test_writes_after_the_rehearsal_arrive_and_the_login_works(servers, root):
     change = ProviderChange(servers, root)
     change.run(until=Phase.READY)
@@ -162,14 +169,22 @@ def test_dump_that_dies_halfway_changes_nothing(servers, root, monkeypatch, afte
     """An interrupted `podman exec` exits with 0."""
     change = ProviderChange(servers, root, occupied=True)
     change.run(until=after)
-    for program in ("pg_dump", "mariadb-dump"):
-        script = f'#!/bin/sh\nPATH=${{PATH#*:}}\n{program} "$@" | sed "/data for/Iq"\nexit {exit_code}\n'
-        root.write(f"bin/{program}", script.encode(), 0o755)
-    monkeypatch.setenv("PATH", root.shown("bin"), prepend=":")
+    filter_dumps(root, monkeypatch, f"sed '/data for/Iq'; exit {exit_code}")
     with pytest.raises(TransferError) as failure:
         change.run()
     assert isinstance(failure.value, RehearsalError) == (after is Phase.OFFERED)
     change.check_abort_changes_nothing()
+
+
+@pytest.mark.system
+def test_failed_load_reports_no_row_data(servers, root, monkeypatch):
+    change = ProviderChange(servers, root)
+    change.sql(OLD, "CREATE TABLE people (name varchar(20) PRIMARY KEY)")
+    change.sql(OLD, "INSERT INTO people VALUES ('private1'), ('private2')")
+    filter_dumps(root, monkeypatch, "sed s/private2/private1/")
+    with pytest.raises(RehearsalError, match=r"Duplicate entry|unique index") as failure:
+        change.run()
+    assert "private1" not in str(failure.value)
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import threading
@@ -270,6 +271,12 @@ def _extract_error(stderr: str) -> str:
     first = next((number for number, each in enumerate(lines) if "error" in each[:40].lower()), 0)
     where = [each for each in lines[first + 6 :] if each.startswith("CONTEXT: ")]
     return "\n  ".join(each[:300] for each in (*lines[first : first + 6], *where[:1]))
+
+
+def without_row_data(message: str) -> str:
+    """Remove a server error's detail lines and quoted values, because reports are stored in git."""
+    summary = re.sub(r"\n  .*", "", message)
+    return re.sub(r"""(\b(?:entry|value|near)|:) ['"].*""", r"\1 …", summary)
 
 
 def _memory_file() -> IO[bytes]:

@@ -13,7 +13,14 @@ from gitmesh.core.model.transfer import Storage
 from gitmesh.fsops import exclusive_lock, make_directory
 from gitmesh.host.data.drivers.backup_file import open_backup
 from gitmesh.host.data.drivers.base import DUMP, NotYetError, PartContext, RehearsalError
-from gitmesh.host.data.drivers.database import Database, Restore, Restored, RestoreError, StagingLostError
+from gitmesh.host.data.drivers.database import (
+    Database,
+    Restore,
+    Restored,
+    RestoreError,
+    StagingLostError,
+    without_row_data,
+)
 from gitmesh.host.data.drivers.engines import ENGINES, DatabaseEngine
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.home import HOME
@@ -95,6 +102,10 @@ class DatabaseTarget(Struct, frozen=True):
                 yield self._request(end_watch)
         except StoppedError as why:
             raise RestoreError(str(why)) from None
+        except RestoreError as error:
+            if self.file is None:
+                error.args = (without_row_data(str(error)),)
+            raise
 
     def _request(self, end_watch: Callable[[], None]) -> Restore:
         return Restore(
