@@ -125,7 +125,8 @@ def _departures_by_node(resolution: Resolution) -> dict[str, dict[str, Json]]:
     for id_, entry in record.assignments.items():
         for provider in entry.leaving.values():
             found.setdefault(node_of(provider), {})[id_] = {**leaves(id_), "moved": True}
-        for old in entry.ran_as:
+        writers = (each.spec.writer for each in record.transfers_of(entry.as_))
+        for old in (*entry.ran_as, *(each for each in writers if each and node_of(each) != node_of(id_))):
             found.setdefault(node_of(id_), {}).setdefault(old, leaves(old))
     return found
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
+from tests.host.data.test_transfers import Site
 from tests.recipe_runner import recipes
 from tests.world import git
 from tests.years.initial_mesh import AppModule
@@ -104,6 +105,15 @@ def provoke_key_mismatch(lived: Year, how: str, *, early: bool = False, signed: 
     )
     assert not list(lived.world.root("delphi").glob("run/gitmesh/secrets/notes*"))
     return output
+
+
+def test_automatic_move_does_not_deliver_another_key(lived: Year) -> None:
+    lived.world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    lived.house.merge("automatic moves")
+    try:
+        provoke_key_mismatch(lived, "move")
+    finally:
+        Site(lived.world).stop_daemons()
 
 
 @pytest.mark.parametrize(

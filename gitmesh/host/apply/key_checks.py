@@ -61,7 +61,8 @@ def _former_node_problem(
     """
     spec = bundle.declaration.assignments[bundle.declaration.secrets[secret].assignment]
     seen, unreported_node = known_key is not None and known_key.made == key.made, ""
-    for id_, report in reports.former_reports(spec.ran_as):
+    writers = (each.writer for each in bundle.declaration.transfers.values() if each.as_ == spec.as_)
+    for id_, report in reports.former_reports((*spec.ran_as, *writers)):
         node = node_of(id_)
         made = None if report is None else (report.keys or {}).get(key.identity)
         if made is not None and not key.follows(made):
