@@ -85,6 +85,11 @@ def _broken_uses(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
 
 def _data_on_node(node: str, record: Record) -> Iterator[UnreplicatedData]:
     for id_, entry in sorted(record.assignments.items()):
+        # Until a transfer's receipt, either end may have the only complete copy.
+        for transfer in record.transfers_of(entry.as_)[-1:]:
+            for name, copy in sorted(transfer.origins.items()):
+                if copy.node == node != transfer.targets[name].node:
+                    yield UnreplicatedData(id_, name, f"{copy.where} (being moved)", directory=False)
         for name, location in sorted(entry.places.items()):
             # Data stays at its old location until a commit confirms the move.
             origin = entry.moving.get(name)

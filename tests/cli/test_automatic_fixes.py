@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from jsonschema import Draft202012Validator
 
+from gitmesh import __version__
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
@@ -173,11 +174,13 @@ def test_deployed_directory_wins_path_conflict(mesh):
     assert {each["subject"] for each in check()} == {"vaultwarden@athens.data"}
 
 
-def test_repinning_warns_that_data_does_not_move(mesh):
+@pytest.mark.parametrize(
+    ("release", "note"), [("0.2.0", "not moved automatically"), ("0.3.0", "moves automatically")]
+)
+def test_repinning_reports_whether_data_moves(mesh, release, note):
+    (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace(__version__, release))
     gitmesh("assign", "postgres", "delphi")
-    assert (
-        "is not moved automatically" in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
-    )
+    assert note in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
 
 
 @pytest.mark.parametrize("name", ["gitea@athens", "gitea/gitea:1.24"])

@@ -104,8 +104,8 @@ def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Ref
             yield Refusal(
                 Code.MOVE_UNSAID,
                 each.id,
-                f"{each.module} stops on {left} immediately and does not run anywhere while {each.node} is "
-                "paused",
+                f"the move waits; unless its data moves automatically, {each.module} stops on {left} "
+                f"immediately and does not run anywhere while {each.node} is paused",
                 each.at,
                 answers=(Fix("resume the node", f"gitmesh node resume {each.node}"),),
             )

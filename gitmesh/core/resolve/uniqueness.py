@@ -10,8 +10,9 @@ from gitmesh.core.model.declaration import TextWithHoles
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh, ProviderKind
-from gitmesh.core.model.record import Record
+from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
@@ -114,8 +115,18 @@ def check_vacated_places(draft: ResolutionDraft) -> Iterator[Refusal]:
     """
     entries = {**draft.record.assignments, **draft.next_record.assignments}  # includes removed assignments
     left = [(id_, entry.as_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
+    # `check_places` covers the end of a transfer that its application is assigned to.
+    assigned = {
+        entry.as_: [DataOrigin(node_of(id_), path) for path in entry.places.values()]
+        for id_, entry in draft.next_record.assignments.items()
+        if entry.transferring
+    }
     copies = (copy for each in draft.next_record.transfers.values() for copy in each.copies)
-    left += [(each.assignment, each.as_, each.requirement, each.at) for each in copies if not each.contract]
+    left += [
+        (each.assignment, each.as_, each.requirement, each.at)
+        for each in copies
+        if not each.contract and each.at not in assigned.get(each.as_, ())
+    ]
     by_node = _directories_by_node(draft) if left and can_read(draft.formats, V0_2) else {}
     for id_, identity, name, origin in dict.fromkeys(left):
         old = origin.location.rstrip("/") + "/"
