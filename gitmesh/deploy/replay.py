@@ -12,13 +12,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.core.data.confirmations import apply_confirmations
+from gitmesh.core.data.confirmations import apply_confirmations, unconfirmed_moves
 from gitmesh.core.model.frozen_text import FIRST_DEPLOYED, find_first_deployed
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.deploy.confirmed_facts import revertible_upgrades, unconfirmed_moves
+from gitmesh.deploy.confirmed_facts import revertible_upgrades
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
