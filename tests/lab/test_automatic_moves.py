@@ -64,6 +64,8 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 
 def commit(booted: Lab, line: str) -> None:
+    """Have the controller record the previous move, then push the change that `line` makes."""
+    booted[SERVER].shell("systemctl start example.gitmesh-controller.deploy.job")
     run_on_laptop(
         booted, f"cd example && git fetch -q && {line} && git add -A && git commit -m Move && git push"
     )

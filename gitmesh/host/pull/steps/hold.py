@@ -46,6 +46,8 @@ def hold(node: LocalNode, admitted: AdmitResult) -> AdmitResult:
     for id_, journal in reversed(load_journals(node.root).items()):
         if journal.progress.phase is TransferPhase.DONE:
             retire_writers(node.root, journal.transfer, journal.writers)
+            # A moved provider's consumers have nothing to apply until their new logins arrive.
+            held.update({each.assignment for each in filled.waiting}.intersection(journal.transfer.holds))
         elif not journal.is_finished:
             held.update(journal.held)
             save_state(node.root, f"{VOLATILE}/{id_}/obstacle", _find_obstacle(node, admitted, journal))

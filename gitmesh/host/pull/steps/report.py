@@ -102,6 +102,7 @@ def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings
     if not work.applied.runtime.starts_containers:
         return Surroundings()
     running = work.applied.summary.running.intersection(work.applied.runs)
+    running -= work.admitted.declaration.untouched  # these still use the addresses from before a transfer
     return check_surroundings(node.root, work.admitted.bundle.declaration, running, node.now)
 
 
