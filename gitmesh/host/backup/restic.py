@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import re
@@ -163,7 +164,11 @@ class Repository(Struct, frozen=True):
         inherited = {
             key: each for key, each in os.environ.items() if not key.startswith(("RESTIC_", "AWS_", "MINIO_"))
         }
-        with self._connection() as (options, environment), tempfile.TemporaryFile(dir=MEMORY) as errors:
+        with (
+            tempfile.NamedTemporaryFile(dir=MEMORY) as errors,
+            self._connection(errors.name) as (options, environment),
+        ):
+            fcntl.fcntl(errors, fcntl.F_SETFL, os.O_APPEND)  # ssh writes to this file too
             try:
                 process = subprocess.Popen(
                     ["restic", "--quiet", *caching, *options, *arguments],
@@ -183,7 +188,7 @@ class Repository(Struct, frozen=True):
             raise self._explain(arguments[0], _tail(errors), timed_out=output is None)
 
     @contextmanager
-    def _connection(self) -> Iterator[tuple[list[str], dict[str, str]]]:
+    def _connection(self, log: str) -> Iterator[tuple[list[str], dict[str, str]]]:
         """Yield restic's options and environment variables for reaching the repository."""
         url = f"{self.storage.url.rstrip('/')}/{self.name}"
         credential = self.storage.credential.text().strip()
@@ -200,7 +205,7 @@ class Repository(Struct, frozen=True):
             options, environment = [f"--password-file={file_with(self.password.text())}"], {}
             if url.startswith("sftp:"):
                 command = _ssh_command(
-                    url, file_with(credential), file_with(f"storage {self.storage.host_key}")
+                    url, file_with(credential), file_with(f"storage {self.storage.host_key}"), log
                 )
                 options.append(f"--option=sftp.command={command}")
             elif url.startswith("rest:"):  # restic 0.14 reads this login only from the URL
@@ -217,8 +222,6 @@ class Repository(Struct, frozen=True):
 
     def _explain(self, command: str, output: str, *, timed_out: bool) -> BackupError:
         """Return the error that restic's `output` describes."""
-        # restic may exit after the first line of ssh's warning banner.
-        output = re.sub("@{20,}", "host key verification failed", output)
         lines = re.sub(r"://[^/\s]*@", "://", output).strip().splitlines()
         for cause, pattern in _PATTERNS.items():
             if line := next((each for each in reversed(lines) if re.search(pattern, each, re.I)), None):
@@ -268,11 +271,14 @@ def sftp_address(url: str) -> tuple[str, str, int]:
     return parts.username or "", parts.hostname or "", parts.port or 22
 
 
-def _ssh_command(url: str, key_file: str, known_hosts: str) -> str:
-    """Return an ssh command that uses only the given key and known hosts."""
+def _ssh_command(url: str, key_file: str, known_hosts: str, log: str) -> str:
+    """Return an ssh command that uses only the given key and known hosts.
+
+    ssh writes its errors to `log`, because restic may exit before it has relayed them.
+    """
     user, host, port = sftp_address(url)
     return (
-        f"ssh -F none -i {key_file} -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
+        f"ssh -F none -E {log} -i {key_file} -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
         f"-oUserKnownHostsFile={known_hosts} -oGlobalKnownHostsFile=none -oStrictHostKeyChecking=yes "
         f"-oConnectTimeout=20 -oServerAliveInterval=30 -l {user} -p {port} -s -- {host} sftp"
     )
