@@ -24,7 +24,7 @@ from gitmesh.trust.documents import FormerConsumer
 TRANSFER_REASONS = (Reason.TRANSFERRING, Reason.TRANSFER_FAILED)
 
 
-class Obstacle(Struct, frozen=True):
+class TransferObstacle(Struct, frozen=True):
     """Why the last pull found that the cut-over must not begin; empty if it may."""
 
     why: str = ""

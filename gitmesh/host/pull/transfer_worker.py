@@ -48,7 +48,7 @@ from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.pull.transfer_drivers import source_driver, target_driver
 from gitmesh.host.pull.transfer_reports import (
     TRANSFER_REASONS,
-    Obstacle,
+    TransferObstacle,
     fetch_progress,
     reported_progress,
     transfer_findings,
@@ -236,7 +236,7 @@ class _TransferWorker:
         """Raise an error if `phase` leads to the cut-over, but the application could not start afterwards."""
         stops = phase is Phase.STOPPED and self._node.name == handover.stopping_node(self._executor.transfer)
         if phase is Phase.READY or (stops and not is_fenced(self._root.path, self._executor.transfer.as_)):
-            obstacle = load_state(self._root, f"{VOLATILE}/{self._id}/obstacle", Obstacle)
+            obstacle = load_state(self._root, f"{VOLATILE}/{self._id}/obstacle", TransferObstacle)
             if obstacle is None or self._last_report().get("paused"):
                 raise NotYetError(f"waiting for {self._node.name} to pull")
             if obstacle.why:

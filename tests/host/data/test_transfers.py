@@ -272,7 +272,7 @@ class Killed(BaseException):
 
 
 @pytest.mark.parametrize("way", ["move", "mount point"])
-@pytest.mark.parametrize("stride", [41, pytest.param(1, marks=pytest.mark.system)])
+@pytest.mark.parametrize("stride", [23, pytest.param(1, marks=pytest.mark.system)])
 def test_transfer_resumes_after_a_kill(original: World, way: str, stride: int) -> None:
     """Kill the node before each change to a journal, a fence, an expectation or the data."""
     left = 0

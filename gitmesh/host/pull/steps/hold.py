@@ -31,7 +31,7 @@ from gitmesh.host.node.pause import paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps.admit import AdmitResult
-from gitmesh.host.pull.transfer_reports import Obstacle, fetch_progress
+from gitmesh.host.pull.transfer_reports import TransferObstacle, fetch_progress
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.images import fetch_image
@@ -148,15 +148,17 @@ def _with_consumers(id_: str, spec: AssignmentSpec, journal: TransferJournal) ->
     return replace(spec, provides=provides)
 
 
-def _find_obstacle(node: LocalNode, admitted: AdmitResult, journal: TransferJournal) -> Obstacle:
+def _find_obstacle(node: LocalNode, admitted: AdmitResult, journal: TransferJournal) -> TransferObstacle:
     """Fetch the application's images, and return what would keep it from starting after the cut-over."""
     bundle, id_ = admitted.bundle, journal.transfer.assignment
     for paused in paused_assignments(node.root, node.now).keys() & journal.held:
-        return Obstacle(f"{paused} is paused; to continue: gitmesh node resume {paused}", is_error=True)
+        return TransferObstacle(
+            f"{paused} is paused; to continue: gitmesh node resume {paused}", is_error=True
+        )
     if id_ not in journal.held:
-        return Obstacle()
+        return TransferObstacle()
     if (filled := admitted.declaration.assignments.get(id_)) is None:
-        return Obstacle("waiting for its secrets and providers")
+        return TransferObstacle("waiting for its secrets and providers")
     runtime = create_runtime(node.root, bundle.declaration, bundle.values, node.installed.runtime)
     deadline = time.monotonic() + IMAGE_WAIT_SECONDS
     try:
@@ -166,10 +168,10 @@ def _find_obstacle(node: LocalNode, admitted: AdmitResult, journal: TransferJour
             )
         runtime.fetch_for_jobs(filled)
     except ContainerError as error:
-        return Obstacle(str(error), is_error=error.reason is not Reason.AWAITS_IMAGE)
+        return TransferObstacle(str(error), is_error=error.reason is not Reason.AWAITS_IMAGE)
     if _needs_restore_point(node, bundle.declaration, journal):
-        return Obstacle("waiting for a restore point")
-    return Obstacle()
+        return TransferObstacle("waiting for a restore point")
+    return TransferObstacle()
 
 
 def _needs_restore_point(node: LocalNode, declaration: Declaration, journal: TransferJournal) -> bool:
