@@ -27,7 +27,7 @@ _MANUAL_STEPS = {
 
 
 class UnreplicatedData(Struct, frozen=True):
-    """A requirement's directory or provider resource, of which the mesh has no copy."""
+    """A requirement's directory or provider resource, of which no other node has a copy."""
 
     assignment: str
     requirement: str
@@ -61,7 +61,7 @@ def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]
     free = [each for each in nodes if not any(f"{module}@{each}" in record.assignments for module in modules)]
     kept = [each for each in _data_on_node(node, record) if each.assignment != seats.get(_VAULT)]
     if _GIT in seats:
-        where = "the bare repository, which has the vault's only backup"
+        where = "the bare repository, which has the copy of the vault's store"
         kept.append(UnreplicatedData(seats[_GIT], "repo", where, directory=False))
     to = min((each for each in free if each != node), default="NODE")
     return Loss(node=node, stop=stop, lack=_broken_uses(stop, uses), seats=seats, kept=kept, to=to)
@@ -129,9 +129,9 @@ def move_steps(loss: Loss) -> list[str]:
             moved[each.assignment] = f"{moved.get(each.assignment, '')} --moved {each.requirement}"
     if moved:
         steps.append(
-            f"# once {loss.to} has pulled the deploy, restore each backup to the path that status shows; "
-            "then:"
+            f"# once {loss.to} has pulled the deploy, run `gitmesh restore NAME` for each application"
         )
+        steps.append("# without restore points, restore each backup to the path that status shows; then:")
         steps.append("git fetch")
         steps += [f"gitmesh assign {module_of(id_)} {loss.to}{options}" for id_, options in moved.items()]
         steps.append("git add -A && git commit -m 'Confirm the restored data' && git push")
@@ -144,10 +144,9 @@ def replace_steps(loss: Loss) -> list[str]:
     if _VAULT in loss.seats:
         page = "docs/how-to/disaster-recovery.md#replace-the-genesis-node"
     first = [_MANUAL_STEPS[each] for each in _MANUAL_STEPS if each in loss.seats]
-    if _GIT in loss.seats:
-        first.insert(
-            0, "# after `gitmesh start`: docs/how-to/disaster-recovery.md#restore-the-first-node. Otherwise:"
-        )
+    if _GIT in loss.seats or _VAULT in loss.seats:
+        guide = "docs/how-to/disaster-recovery.md#restore-the-first-node"
+        first.insert(0, f"# with backups, see `gitmesh recover` in {guide}. Otherwise:")
     return [
         *first,
         f"gitmesh node replace {loss.node}",

@@ -8,6 +8,7 @@ from gitmesh.core.model import health, heartbeat, identity, wireguard
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.refusal import At
 from gitmesh.deploy import pending, run
+from gitmesh.host.data.drivers import rsync
 from gitmesh.host.node import home
 from gitmesh.host.runtimes import images, units
 from gitmesh.repo.git import path_grammar
@@ -28,6 +29,7 @@ def blocks() -> Iterator[str]:
     ports = [
         ("22/tcp", "SSH, for operators and for git if the node hosts the repository"),
         ("53/tcp+udp", "Podman's DNS server, on container networks only"),
+        (f"{rsync.PORTS[0]}-{rsync.PORTS[-1]}/tcp", "rsync on the private address, during data transfers"),
         (f"{node.first}-{node.last}", "Allocated to services; change with `ports` in the node file"),
         (f"{wireguard.PORT}/udp", "WireGuard between nodes; change with `wireguard.endpoint`"),
     ]
@@ -39,6 +41,7 @@ def blocks() -> Iterator[str]:
         (f"`{node.root}`", "Service data; change with `root` in the node file"),
         (f"`/{home.ETC}`", "The node's keys and [local settings](node-settings.md)"),
         (f"`/{home.HOME}`", "gitmesh's state and git cache"),
+        (f"`/{home.BACKUP_CACHE}`", "Dumps and test restores of [backups](backups.md)"),
         (f"`/{units.UNITS}`", "Generated systemd units"),
         (f"`/{units.QUADLETS}`", "Generated Quadlet files, if the node uses Quadlet"),
     ]

@@ -131,6 +131,8 @@ def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list
         listed, target = ", ".join(names), after.mesh.nodes.get(node)
         if target is not None and target.state == "revoked":
             yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup"
+            if after.mesh.backup:
+                yield f"to use a restore point, which needs no --moved, deploy and run: gitmesh restore {new}"
         else:
             ran = "" if known else ", if it ran there"
             yield f"its directories are on {node}{ran}: {listed}; copy them while the service is stopped"

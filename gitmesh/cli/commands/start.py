@@ -101,6 +101,8 @@ def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
     if first.host == HERE:
         click.echo("warning: these keys should not be stored on a server. Move them off this machine.")
     click.echo(f"next:\n  cd {shlex.quote(str(first.folder))} && gitmesh add gitea")
+    click.echo("to turn on nightly backups:\n  gitmesh backup enable URL")
+    click.echo("to review changes in pull requests:\n  gitmesh forge setup URL")
 
 
 def _print_plan(first: FirstMachine, survey: Survey) -> None:

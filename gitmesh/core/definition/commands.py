@@ -43,7 +43,8 @@ def _unsandboxed_deploy_flaws(module: Module) -> Iterator[Flaw]:
                 f"with these arguments, the job `{job.name}` deploys without a sandbox and can access the "
                 "whole node",
                 job.at.child("host"),
-                "pass only `--wait`, `--format` and `--restored` to `gitmesh deploy`, as literal arguments",
+                "pass only `--if-changed`, `--wait`, `--format` and `--restored` to `gitmesh deploy`, "
+                "as literal arguments",
                 "or add your own sandbox to the job's service with `systemctl edit`",
             )
             yield Flaw(refusal, False)

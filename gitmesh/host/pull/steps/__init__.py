@@ -1,1 +1,1 @@
-"""The seven steps of a pull, one per module. `host.pull.pipeline` runs them in order."""
+"""The steps of a pull, one per module. `host.pull.pipeline` runs them in order."""
