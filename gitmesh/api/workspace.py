@@ -189,7 +189,7 @@ class Workspace:
             return self._apply(pin_provider(self._editable(), [(assignment, requirement)], provider))
 
     def move(self, assignment: str, node: str) -> tuple[str, ...]:
-        """Move an assignment to another node. The notes list the data that must be copied."""
+        """Move an assignment to another node. The notes describe how its data moves."""
         _check_types(str, assignment=assignment, node=node)
         with public_errors():
             return self._apply(move_assignment(self._editable(), assignment, node))
