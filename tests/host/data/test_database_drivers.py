@@ -16,6 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
+from gitmesh.app.demo_postgres import find_postgres
 from gitmesh.core.data.handover import Enter, next_step
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.core.model.transfer import TransferPhase as Phase
@@ -40,6 +41,8 @@ def servers(request):
     with two_servers(request.param, who, credential(who)) as pair, pytest.MonkeyPatch.context() as patch:
         for name in ("PATH", "CONTAINERS"):
             patch.setenv(name, pair.environment[name])
+        if request.param == "postgres":  # Debian's wrappers start Perl for every query
+            patch.setenv("PATH", str(find_postgres()), prepend=":")
         yield request.param, pair
 
 
@@ -181,7 +184,7 @@ def test_failed_load_reports_no_row_data(servers, root, monkeypatch):
     change = ProviderChange(servers, root)
     change.sql(OLD, "CREATE TABLE people (name varchar(20) PRIMARY KEY)")
     change.sql(OLD, "INSERT INTO people VALUES ('private1'), ('private2')")
-    filter_dumps(root, monkeypatch, "sed s/private2/private1/")
+    filter_dumps(root, monkeypatch, "sed 's/private2/private1/; s/UNIQUE_CHECKS=0/UNIQUE_CHECKS=1/'")
     with pytest.raises(RehearsalError, match=r"Duplicate entry|unique index") as failure:
         change.run()
     assert "private1" not in str(failure.value)
@@ -259,7 +262,7 @@ def test_floats_are_never_rounded(servers, root):
     assert change.sql(NEW, "SELECT 1 FROM prices WHERE price = 1234567.875")
 
 
-def is_killed_at(change, step):
+def is_killed_at(change, step, until):
     """Run the transfer in a child that dies after its `step`th durable write or changing SQL script."""
     if child := os.fork():
         code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
@@ -280,22 +283,41 @@ def is_killed_at(change, step):
     try:
         database.run_in_container = mariadb.run_in_container = counted
         fsops.fault = lambda operation, _: count(operation == "fsyncdir")
-        change.run()
+        change.run(until)
         os._exit(0)
     finally:
         os._exit(1)
 
 
 @pytest.mark.system
-def test_transfer_resumes_after_a_kill_at_each_durable_step(servers, root):
+def test_staging_resumes_after_a_kill_at_each_durable_step(servers, root):
+    """These phases restart from their beginning, so one transfer takes all the kills."""
+    change, kills = ProviderChange(servers, root, occupied=True), 0
+    for phase in (Phase.OFFERED, Phase.READY, Phase.STOPPED, Phase.RELEASED, Phase.STAGED, Phase.COMMITTED):
+        step = 0
+        while is_killed_at(change, step, phase):
+            assert change.rows(NEW) == [4711]
+            step += 1
+        kills += step
+    check_completes(change)
+    print(f"{change.kind}: {kills} kills while staging")
+    assert kills > 15
+
+
+@pytest.mark.system
+def test_promotion_resumes_after_a_kill_at_each_durable_step(servers, root):
     for step in itertools.count():
         change = ProviderChange(servers, root, occupied=True)
-        if not is_killed_at(change, step):
+        change.executor().record(phase=Phase.RELEASED)
+        change.run(until=Phase.COMMITTED)
+        if not is_killed_at(change, step, Phase.DONE):
             break
-        kept = change.run()
-        assert change.rows(OLD) == change.rows(NEW) == [1], step
-        assert change.has_replaced_row(kept) and change.databases() == {change.name, kept}, step
-        for backend in (change.pair.old, change.pair.new):
-            change.adapter.purge(backend, change.who)
-    print(f"{change.kind}: {step} kills")
-    assert step > 20
+        check_completes(change)
+    print(f"{change.kind}: {step} kills while promoting")
+    assert step > 4
+
+
+def check_completes(change):
+    kept = change.run()
+    assert change.rows(OLD) == change.rows(NEW) == [1]
+    assert change.has_replaced_row(kept) and change.databases() == {change.name, kept}
