@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import fields
 
 from gitmesh.assets import asset
+from gitmesh.core.model.backup import BackupSettings
 from gitmesh.core.model.codec import DecodeError, decode, decode_document, encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import (
@@ -25,6 +26,7 @@ from gitmesh.core.model.declaration import (
     TextWithHoles,
 )
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
+from gitmesh.core.model.transfer import Transfer
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import Confirm
 
@@ -143,9 +145,15 @@ def _struct_types(kind: Any) -> Iterator[type[Struct]]:
         yield from _struct_types(each)
 
 
-@pytest.mark.parametrize("kind", [Declaration, Record])
-def test_schema_lists_every_struct_field(kind: type[Struct]) -> None:
-    described = list(_objects(json.loads((asset("schemas") / f"{kind.__name__.lower()}.json").read_text())))
+@pytest.mark.parametrize(
+    ("kind", "embedded", "source"), [(Declaration, BackupSettings, "mesh"), (Record, Transfer, "declaration")]
+)
+def test_schema_lists_every_struct_field(kind: type[Struct], embedded: type[Struct], source: str) -> None:
+    """Each document also contains an `embedded` type that the schema `source` describes."""
+    own, other = (
+        list(_objects(json.loads((asset("schemas") / f"{name}.json").read_text())))
+        for name in (kind.__name__.lower(), source)
+    )
     frame = {Declaration: {"v"}, Record: {"v", "mesh"}}
     for noun in _struct_types(kind):
         keys = {each.rstrip("_").replace("_", "-") for each in noun.__struct_fields__}
@@ -154,4 +162,5 @@ def test_schema_lists_every_struct_field(kind: type[Struct]) -> None:
             keys -= {"gone", "versions"} if kind is Declaration else {"gone"}
         if noun is AssignmentRecord:
             keys -= {"not-started"}  # derived from the last deploy, never stored
+        described = other if noun in _struct_types(embedded) else own
         assert keys | frame.get(noun, set()) in described, noun
