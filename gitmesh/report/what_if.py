@@ -160,7 +160,7 @@ def render(loss: Loss) -> str:
         "services that stop": list(loss.stop),
         "affected services on other nodes": list(describe_losses(loss.lack)),
         "blocked operations": [_SEAT_EFFECTS[each] for each in loss.seats],
-        "data stored only on this node (needs a backup)": [
+        "data stored only on this node (recoverable only from a backup)": [
             f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
         ],
         "to restore the node on another machine": replace_steps(loss),

@@ -28,6 +28,7 @@ def with_data_notes(edit: MeshEdit) -> MeshEdit:
         f"the data of {id_}.{name} is not moved automatically; for details, run: gitmesh plan"
         for id_, entry in after.resolve()[0].record.assignments.items()
         for name in (*entry.moving, *entry.data_at)
-        if not edit.about or id_ in edit.about
+        # A change during an open transfer is refused, and moves automatically once that has ended.
+        if (not edit.about or id_ in edit.about) and not after.record.transfers_of(entry.as_)
     ]
     return replace(edit, notes=[*dict.fromkeys(transfer_notes(after)), *manual, *edit.notes])

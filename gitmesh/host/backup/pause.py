@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.backup.restic import BackupError
 from gitmesh.host.backup.state import RUN
-from gitmesh.host.node.programs import last_line, podman, run
+from gitmesh.host.node.programs import podman, run
 from gitmesh.host.runtimes.units import PODMAN
 
 _GUARD = "gitmesh-unpause.service"

@@ -139,7 +139,7 @@ def test_what_if_lists_git_repository_for_backup() -> None:
     holder = "gitmesh-git@delphi"
     record = codec.decode(Record, {"assignments": {holder: {"as": "git"}}, "holders": {"mesh-git": holder}})
     text = render(loss_of("delphi", ["delphi"], record, []))
-    assert f"(needs a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
+    assert f"(recoverable only from a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
 
 
 def test_what_if_works_without_origin(world: World) -> None:
