@@ -113,7 +113,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
         house.prepare()
         old, new = Registry(booted).publish_all(both).values()
         house.sh(INIT, folder="~")
-        house.edit("mesh.yaml", "gitmesh: '0.3.0'", "gitmesh: '0.2.0'")
+        house.sh("sed -i 's/^gitmesh: .*/gitmesh: 0.2.0/' mesh.yaml")
         house.use_image("library/postgres:17.6", old)
         house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
         house.until("it works", lambda: pull_and_check(house), within=120)
