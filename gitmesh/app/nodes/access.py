@@ -113,7 +113,7 @@ def route_to(node: str, repo: Path | None) -> Route:
     jump_nodes = (
         each
         for each in checkout.mesh.nodes.values()
-        if each.state != "revoked" and (each.public or each.endpoint or _holds_git_seat(each, checkout))
+        if each.state != "revoked" and (each.public or each.endpoint or _hosts_origin(each, checkout))
     )
     jump = next(filter(None, (_direct_host(each, checkout) for each in jump_nodes)), None)
     address = _root_destination(target.address)
@@ -138,13 +138,14 @@ def _direct_host(node: Node, checkout: Checkout) -> str | None:
         socket.getaddrinfo(node.name, None)
         return node.name
     endpoint = (node.endpoint or "").rpartition(":")[0].strip("[]")
-    of_git = _git_host(checkout) if _holds_git_seat(node, checkout) else None
+    of_git = _git_host(checkout) if _hosts_origin(node, checkout) else None
     return of_git or _root_destination(node.public) or _root_destination(endpoint)
 
 
-def _holds_git_seat(node: Node, checkout: Checkout) -> bool:
+def _hosts_origin(node: Node, checkout: Checkout) -> bool:
+    """Return whether origin is on the node. The seat may still be held after a migration to a forge."""
     assignments = (each for each in checkout.mesh.assignments.values() if each.node == node.name)
-    return any("mesh-git" in each.holds for each in assignments)
+    return not checkout.mesh.forge and any("mesh-git" in each.holds for each in assignments)
 
 
 def _git_host(checkout: Checkout) -> str | None:
