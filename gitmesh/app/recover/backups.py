@@ -18,6 +18,7 @@ from gitmesh.core.model.backup import Point
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.backups import password_ids
 from gitmesh.host.backup.mesh_repository import (
+    OUTAGES,
     download_archive,
     open_with,
     password_repository,
@@ -85,6 +86,8 @@ class BackupReader(Struct, frozen=True):
                         found.append((verify_archive(folder, root_sha256, root_keys), folder))
                         break
                     except (BackupError, VerificationError, RepoError) as error:
+                        if isinstance(error, BackupError) and error.cause in OUTAGES:
+                            raise
                         problems.append(f"{repository.name}: {error}")
             for each in dict.fromkeys(problems):
                 warn(safe(f"warning: skipped a backup in {each}"))

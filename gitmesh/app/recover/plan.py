@@ -82,6 +82,8 @@ class RecoveryPlan(Struct, kw_only=True):
     survivors: tuple[str, ...]
     services: tuple[LostService, ...]
     done: list[str] = []
+    commit: str = ""
+    """The latest commit of this recovery, which leaves main when it is proposed."""
     proposal: str = ""
     """The pull request that the current stage waits for."""
 
@@ -178,7 +180,13 @@ def _clone_backup(folder: Path, lost: Sequence[str]) -> Checkout:
             clone.git("config", f"user.{key}", default)
     clone.git("remote", "set-url", "origin", checkout.mesh.origin)
     if _git_node(checkout) not in (checkout.mesh.vault, *lost):
-        clone.fast_forward()
+        try:
+            clone.fast_forward()
+        except CommandError as error:  # its suggested command needs this clone, which is discarded
+            raise CommandError(
+                f"{error.message}\ncheck your access to the git host; if it is lost too, see "
+                f"{GUIDE}#recover-with-plain-restic"
+            ) from None
     return open_mesh(folder)
 
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.backup import Point
-from gitmesh.host.backup.restic import BackupError, BackupStorage, Repository
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.secret import Secret
@@ -25,6 +25,8 @@ from gitmesh.vault import sops
 from gitmesh.vault.mesh_archive import BUNDLE, MANIFEST
 
 _SEALED_PASSWORD = "password.json"  # noqa: S105 - a file name
+OUTAGES = (BackupCause.UNREACHABLE, BackupCause.TIMEOUT)
+"""Failures that do not show damage, so a recovery must stop instead of selecting an older backup."""
 
 
 def password_repository(storage: BackupStorage) -> Repository:
@@ -62,6 +64,8 @@ def unseal_passwords(sealed: Repository, key_file: Path, problems: list[str]) ->
         try:
             blob = sealed.dump(snapshot["id"], _SEALED_PASSWORD)
         except BackupError as error:
+            if error.cause in OUTAGES:
+                raise
             problems.append(f"{sealed.name}: {error}")
             continue
         with suppress(sops.SopsReadError, KeyError):  # another mesh's, or sealed to other keys

@@ -143,10 +143,10 @@ class Repository(Struct, frozen=True):
         """Return one small file of a snapshot."""
         return self.run("dump", "--no-lock", "--", snapshot, path, limit=5 * SHORT_SECONDS)
 
-    def forget(self, snapshots: Iterable[str], *, prune: bool = True) -> None:
-        """Delete snapshots and, with `prune`, the data that only they use."""
+    def forget(self, snapshots: Iterable[str]) -> None:
+        """Delete snapshots and the data that only they use."""
         if ids := sorted(snapshots):
-            self.run("forget", *(["--prune"] if prune else []), "--", *ids)
+            self.run("forget", "--prune", "--", *ids)
 
     def run(self, *arguments: str, cwd: Path | None = None, limit: float = LONG_SECONDS) -> bytes:
         """Run a restic command and return its output. Locks of dead processes are removed."""

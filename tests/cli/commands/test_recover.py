@@ -8,20 +8,24 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.errors import CommandError
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.nodes import access
+from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
+from gitmesh.app.recover.plan import GUIDE, RecoverOptions, _clone_backup, _plan
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import Point
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.mesh_repository import open_with, password_repository, unseal_passwords
 from gitmesh.host.backup.points import repository_of
-from gitmesh.host.backup.restic import BackupStorage
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.repo.git.run import Access
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key, write_key
 from gitmesh.trust.secret import Secret
+from gitmesh.vault import sops
 from gitmesh.vault.local_reveal import value_in_use
 from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.mesh_archive import BUNDLE, MANIFEST, mirror_refs, verify_archive, write_archive
@@ -97,6 +101,49 @@ def test_backups_follow_changes_and_contain_no_private_key(
     write_key(key, AgeKey.generate())
     with pytest.raises(CommandError):
         reader.fetch_mesh(tmp_path / BUNDLE, "", notes.trusted_root().roles.root.keys)
+
+
+@pytest.mark.parametrize("file", ["password.json", MANIFEST])
+def test_outage_does_not_skip_a_backup(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def run(_: Repository, *arguments: str, limit: float) -> bytes:
+        if file in arguments:
+            raise BackupError("no connection", BackupCause.UNREACHABLE)
+        return b'[{"id": "12345678", "short_id": "12345678", "tags": ["point", "time=1", "files="]}]'
+
+    monkeypatch.setattr(Repository, "run", run)
+    monkeypatch.setattr(sops, "decrypt", lambda *_: {"password": "secret"})
+    with pytest.raises(BackupError):
+        BackupReader(BackupStorage(URL, Secret("")), Path()).fetch_mesh(tmp_path / BUNDLE, "", ())
+
+
+def test_lost_forge_is_reported_with_the_guide(world: World, tmp_path: Path) -> None:
+    world.edit("mesh.yaml", ["origin"], (tmp_path / "lost").as_uri())
+    world.commit_push()
+    git(world.bare, "bundle", "create", "-q", str(tmp_path / BUNDLE), "--all")
+    with pytest.raises(CommandError, match=GUIDE):
+        _clone_backup(tmp_path / "clone", ())
+
+
+def test_running_node_is_found_after_a_move_to_a_forge(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def run(step: ShellStep) -> str:
+        assert step.place == "root@old.invalid"
+        return ""
+
+    def unknown_host(*_: object) -> None:
+        raise OSError
+
+    monkeypatch.setattr(ShellStep, "run", run)
+    monkeypatch.setattr(access.socket, "getaddrinfo", unknown_host)
+    world.edit("nodes/delphi.yaml", ["public"], "old.invalid")
+    world.edit("mesh.yaml", ["forge"], {"kind": "gitea", "url": "https://forge.invalid/acme/mesh"})
+    world.write("assignments/delphi/gitmesh-git.yaml", "holds: [mesh-git]\n")
+    git(world.mesh, "remote", "set-url", "origin", "ssh://git@forge.invalid/acme/mesh.git")
+    options = RecoverOptions(
+        url=URL, host="root@new.invalid", keys=(), recovery_key=Path(), address="10.0.0.1"
+    )
+    reader = BackupReader(BackupStorage(URL, Secret("")), Path())
+    with pytest.raises(RefusedError, match=r"old\.invalid"):
+        _plan(options, open_mesh(world.mesh), reader, 0, ("new.invalid", "22"))
 
 
 def private_keys(folder: Path) -> dict[Path, set[bytes]]:

@@ -1,0 +1,168 @@
+"""The stages of `gitmesh recover`, with a folder as the new machine and an origin that survived."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes import remote_enrol
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.recover.lost_data import plan_lost_services
+from gitmesh.app.recover.plan import RecoverOptions, RecoveryPlan, find_unfinished
+from gitmesh.app.recover.stages import MeshRecovery
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
+from gitmesh.core.model.backup import Point
+from gitmesh.core.resolve.backups import credential_id
+from gitmesh.host.backup.job import BackupJob
+from gitmesh.vault.local_reveal import value_in_use
+from tests.cli.commands.test_backup import MODULE, URL, backup, declared, deploy, gitmesh
+from tests.forge.gitea_server import generate_key
+from tests.world import World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+HOST = "root@new.invalid"
+
+
+@pytest.fixture
+def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    """A mesh on delphi. Of each remote script, only the gitmesh commands and the pull are run."""
+    world = World.begin(tmp_path / "world", int(time.time()), enrolled=("delphi",))
+    root = world.root("delphi")
+
+    def command(words: list[str], stdin: bytes = b"") -> str:
+        result = CliRunner().invoke(cli, words[1:] + [f"--root={root}"] * (words[1] != "trust"), stdin)
+        if result.exit_code:
+            raise CommandError(f"{words}: {result.output}") from result.exception
+        return result.stdout
+
+    def run(step: ShellStep) -> str:
+        script = step.script.replace(" /etc/", f" {root}/etc/").replace("/run/gitmesh-", f"{world.folder}/")
+        output = ""
+        for line in script.splitlines():
+            if line.startswith("gitmesh "):
+                output += command(shlex.split(line))
+            elif line.startswith("systemctl start"):
+                world.pull("delphi", int(time.time()))
+        return output
+
+    monkeypatch.setattr(ShellStep, "run", run)
+    monkeypatch.setattr(BackupJob, "due_times", lambda _: {})
+    monkeypatch.setattr(remote_enrol, "install_if_missing", lambda *_: None)
+    monkeypatch.setattr(
+        remote_enrol, "_run_enrol", lambda _, words, token: command(words, token.text.reveal()).encode()
+    )
+    git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
+    git(world.mesh, "rm", "-q", "nodes/athens.yaml", "nodes/sparta.yaml")
+    world.write("modules/notes/module.yaml", MODULE)
+    world.write("assignments/delphi/notes.yaml", "{}\n")
+    world.commit_push()
+    backup(world, "enable", URL, "--wait=0")
+    deploy(world)
+    world.pull("delphi")
+    for name in ("root.key", "recovery.age"):
+        next(root.rglob(name)).rename(world.folder / name)
+    return world
+
+
+def lose_node(world: World, *, hosts_git: bool) -> None:
+    shutil.rmtree(world.root("delphi"))
+    world.root("delphi").mkdir()
+    point = Point(generation=1, time=1, id="12345678")
+    RecoveryPlan(
+        url=URL,
+        host=HOST,
+        public="new.invalid",
+        port="22",
+        address=None,
+        node="delphi",
+        epoch=1,
+        taken=1,
+        hosts_git=hosts_git,
+        is_controller=True,
+        lost=(),
+        survivors=(),
+        services=tuple(plan_lost_services(open_mesh(world.mesh), "delphi", (), lambda _: point)),
+    ).save(world.mesh)
+
+
+def recover(world: World) -> None:
+    keys, recovery = [world.folder / "root.key"], world.folder / "recovery.age"
+    options = RecoverOptions(url=URL, host=HOST, keys=keys, recovery_key=recovery, folder=world.mesh)
+    started = find_unfinished(options)
+    assert started
+    MeshRecovery(*started, options, lambda _: None).run(0, print)
+
+
+def assert_recovered(world: World) -> None:
+    assert world.trusted_root().roles.vault.epoch == 2 and len(declared(world, "delphi").transfers) == 1
+
+
+@pytest.mark.system
+def test_each_stage_can_be_repeated(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    lose_node(mesh, hosts_git=True)
+    save, interrupted = RecoveryPlan.save, set[int]()
+
+    def save_at_second_attempt(plan: RecoveryPlan, folder: Path) -> None:
+        if len(plan.done) not in interrupted:
+            interrupted.add(len(plan.done))
+            raise KeyboardInterrupt
+        save(plan, folder)
+
+    monkeypatch.setattr(RecoveryPlan, "save", save_at_second_attempt)
+    while True:
+        with suppress(KeyboardInterrupt):
+            recover(mesh)
+            break
+    assert_recovered(mesh)
+
+
+def test_keys_are_proposed_again_after_a_failed_push_and_new_nodes_can_back_up(mesh: World) -> None:
+    lose_node(mesh, hosts_git=False)
+    hook = mesh.bare / "hooks/update"
+    hook.touch(0o755)
+    for rejected in ("refs/heads/*", "refs/heads/main", "refs/heads/main"):
+        hook.write_text(f"#!/bin/sh\ncase $1 in {rejected}) echo protected branch; exit 1; esac\n")
+        with pytest.raises(CommandError):
+            recover(mesh)
+    (proposed,) = mesh.refs("refs/heads/recover-*").values()
+    git(mesh.bare, "update-ref", "refs/heads/main", proposed)
+    hook.unlink()
+    recover(mesh)
+    assert_recovered(mesh)
+
+    mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
+    mesh.enrol("athens")
+    mesh.now = int(time.time())
+    deploy(mesh)
+    mesh.pull("delphi")
+    assert value_in_use(mesh.root("delphi"), mesh.files("refs/gitmesh/node/delphi"), credential_id("athens"))
+
+
+@pytest.mark.system
+def test_recovery_continues_after_each_approval(mesh: World) -> None:
+    generate_key(key := mesh.folder / "ada")
+
+    def succeed(*arguments: str) -> None:
+        result = gitmesh(mesh, *arguments, "--yes")
+        assert result.exit_code == 0, result.output
+
+    succeed("trust", "approvers", f"--add={key}.pub", f"--key={mesh.folder}/root.key")
+    mesh.commit_push()
+    succeed("approve", f"--key={key}")
+    mesh.deploy(int(time.time()))
+    git(mesh.mesh, "fetch", "-q")
+    lose_node(mesh, hosts_git=True)
+    for options in (["--restored"], []):
+        with pytest.raises(CommandError, match=" ".join(["run: gitmesh approve", *options])):
+            recover(mesh)
+        succeed("approve", f"--key={key}", *options)
+    recover(mesh)
+    assert_recovered(mesh)
