@@ -163,6 +163,7 @@ def test_site_returns_after_all_machines_are_destroyed(site: Site, record_proper
     sign_in(site.booted, SITE, site.password)
     site.run("cd example && gitmesh backup run --verify")
     site.run(f"cd example && gitmesh node revoke {SECOND} && git commit -m 'Rotate secrets' && git push")
+    site.run(f"cd example && gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
     site.await_health()
     assert points() > earlier
     assert not site.booted["corinth"].shell(

@@ -30,7 +30,6 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
-from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wireguard import endpoint_at, port_of
 from gitmesh.deploy.remote_state import newest_root
@@ -39,8 +38,6 @@ from gitmesh.host.node.home import ETC, HOME
 from gitmesh.host.node.installation import NODE_FILE
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.documents import Root
-from gitmesh.vault.handed_secrets import open_handed, seal_handed
-from gitmesh.vault.sops import SopsReadError
 
 _TITLE = "Recover the mesh: "
 
@@ -137,21 +134,6 @@ class MeshRecovery(Struct, frozen=True):
             raise CommandError(
                 f"the trust root needs more signatures\nin {self.folder}, run: gitmesh trust sign --key FILE"
             )
-        self._reencrypt_storage_credential()
-
-    def _reencrypt_storage_credential(self) -> None:
-        """Encrypt the credential to the new vault, which needs it for every node that joins later."""
-        checkout, path = self._open(), f"handed/{CREDENTIAL}.yaml"
-        if path not in checkout.files:
-            return
-        root = newest_root(checkout.files).root
-        try:
-            value = open_handed(CREDENTIAL, checkout.files[path], self.options.recovery_key)
-        except SopsReadError as error:
-            warn(f"warning: nodes that join later cannot use {path}: {error}")
-            return
-        recipients = (root.roles.vault.age, *root.recovery.age)
-        write_changes(checkout, {path: seal_handed(CREDENTIAL, value, recipients)})
 
     def _push_keys(self) -> None:
         clone = OperatorClone(self.folder)

@@ -142,6 +142,10 @@ def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     yield f"cd {shlex.quote(str(folder))} && gitmesh status"
     for node in plan.lost:
         yield f"gitmesh node revoke {node}  # then commit and push; status fails until its secrets rotate"
+    yield (
+        f"gitmesh backup enable {shlex.quote(plan.url)} --storage-key FILE  "
+        "# with a new credential: the lost machines had the old one, and new nodes cannot receive it"
+    )
     for each in plan.services:
         module, _, node = each.target.partition("@")
         if each.stranded:

@@ -138,6 +138,9 @@ def test_keys_are_proposed_again_after_a_failed_push_and_new_nodes_can_back_up(m
     recover(mesh)
     assert_recovered(mesh)
 
+    (credential := mesh.folder / "storage.key").touch(0o600)
+    credential.write_text("user:replaced")
+    backup(mesh, "enable", URL, f"--storage-key={credential}", "--wait=0")
     mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
     mesh.enrol("athens")
     mesh.now = int(time.time())
