@@ -34,7 +34,7 @@ class PointRestore(Struct, frozen=True):
     images: Sequence[str]
 
 
-def select_point(points: Sequence[Point], at: str | None) -> Point:
+def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
     """Return the point with the ID `at`, or the last one up to that time. Raises `UsageError`."""
     if at is None:
         return max(points)
@@ -46,7 +46,7 @@ def select_point(points: Sequence[Point], at: str | None) -> Point:
     except ValueError:
         raise UsageError(
             "--at takes a restore point's ID, a date or a time, such as '2027-01-31 18:00'",
-            "gitmesh backup list NAME",
+            f"gitmesh backup list {name}",
         ) from None
     # A date includes its whole day, and a time as listed includes its whole minute.
     precision = DAY if len(text) <= len("2027-01-31") else 1 if text[16:17] == ":" else 60
@@ -78,7 +78,7 @@ def request_restore(
             f"the node of {id_} reports no restore point\nto load a database dump, pass its FILE",
             "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
         )
-    point, (draft, module) = select_point(saved.points, at), open_assignment(checkout, id_)
+    point, (draft, module) = select_point(id_, saved.points, at), open_assignment(checkout, id_)
     images = {} if keep_images else reset_images(checkout, module.name, point)
     restore = PointRestore(id_, point, saved_data(checkout, id_, point), list(images))
     title += in_utc(point.time)

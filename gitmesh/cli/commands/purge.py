@@ -48,7 +48,7 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
             if form != "text":
                 raise UsageError("specify the ID of the data to purge", "gitmesh status --format json")
             _print_orphans(checkout.record, found, fetch_unrecorded_data(checkout))
-            if not known:
+            if not known or checkout.record.transfers:
                 click.echo(f"the record is {checkout.where}; to update it, run: git fetch")
             return
         if not done:
@@ -81,6 +81,8 @@ def _print_orphans(record: Record, found: OrphanedData, unrecorded: list[str]) -
         click.echo(line)
     if not (found.known or unrecorded):
         click.echo("nothing is known to be orphaned" if found.refused else "nothing is orphaned")
+    for id_ in sorted({each.spec.assignment for each in record.transfers.values()}):
+        click.echo(f"the old data of {id_} is listed after its transfer and the next deployment")
     if found.upcoming:
         click.echo("also orphaned once this change is deployed and fetched:")
     for each in found.upcoming:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -149,7 +150,8 @@ def _open_dump(file: str, name: str) -> Iterator[IO[bytes]]:
     try:
         backup = Path(file).open("rb")  # noqa: SIM115 - only errors from opening are usage errors
     except OSError as error:
-        raise UsageError(f"{file}: {error.strerror}") from None
+        hint = f"gitmesh restore {name} --at {shlex.quote(file)}  # if you meant a restore point"
+        raise UsageError(f"{file}: {error.strerror}", *([] if Path(file).suffix else [hint])) from None
     with backup:
         yield backup
 

@@ -87,6 +87,7 @@ def transfer_pending_refusal(transfer: Transfer, subject: str, at: At) -> Refusa
             Fix(
                 "wait for the transfer and the next deploy, run `git fetch`, and try again", "gitmesh status"
             ),
+            Fix("if the transfer has finished, deploy now on the controller", "sudo gitmesh deploy"),
             Fix("or first cancel the transfer by reverting the commit that started it"),
         ),
     )

@@ -60,13 +60,18 @@ def pull(world: World) -> set[Reason]:
     ],
 )
 def test_point_is_selected_by_id_or_time(at: str | None, index: int) -> None:
-    assert select_point(POINTS, at) == POINTS[index]
+    assert select_point(APP, POINTS, at) == POINTS[index]
 
 
 @pytest.mark.parametrize("at", ["1970-01-01", "yesterday", ""])
 def test_no_later_point_is_substituted(at: str) -> None:
     with pytest.raises(UsageError):
-        select_point(POINTS, at)
+        select_point(APP, POINTS, at)
+
+
+@pytest.mark.parametrize("point", ["2027-01-31", "5f2c09ab"])
+def test_point_passed_as_a_file_suggests_at(world: World, point: str) -> None:
+    assert f"gitmesh restore notes --at {point}" in gitmesh(world, "restore", "notes", point).output
 
 
 @pytest.mark.real
@@ -77,6 +82,7 @@ def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: Wor
     deploy(saved)
     unit = saved.root("athens") / f"var/lib/gitmesh/files/{APP}/notes.json"
     assert not pull(saved) and "notes:2.0" in unit.read_text()
+    assert f"gitmesh backup list {APP}" in gitmesh(saved, "restore", "notes", "--at=yesterday").output
     assert gitmesh(saved, "restore", "notes").exit_code == 2 and not git(saved.mesh, "status", "-s")
     assert restore(saved, f"--at={first}")["point"] == first
     head = git(saved.mesh, "rev-parse", "HEAD")
@@ -94,6 +100,8 @@ def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: Wor
     assert note(saved).read_text() == "first" and "notes:1.0" in unit.read_text()
     assert [each.read_text() for each in saved.root("athens").glob(f"{DATA}.replaced-*/note")] == ["second"]
     assert "point" in run_on(saved, "athens")  # although no deployment has recorded the receipt yet
+    git(saved.mesh, "fetch")
+    assert APP in gitmesh(saved, "purge").output
 
 
 @pytest.mark.real
