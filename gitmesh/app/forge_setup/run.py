@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from gitmesh.app.ci.files import ci_files
+from gitmesh.app.ci.files import CiFiles, ci_files
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.forge_setup.history import History
 from gitmesh.app.forge_setup.mesh_files import COMMIT_TITLE, commit_changes, push_or_propose, setup_changes
@@ -21,7 +21,7 @@ from gitmesh.app.nodes.deploy_keys import plan_deploy_keys, repository_name
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
-from gitmesh.app.workspace.mesh_forge import self_hosting_warning
+from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.core.model.format_versions import V0_3, can_read
@@ -37,7 +37,8 @@ _CI_CONTROLLERS = (".github/workflows/deploy.yml", ".gitlab/deploy.yml")
 
 
 class SetupOptions(Struct, frozen=True, kw_only=True):
-    url: str
+    url: str | None
+    move: bool
     kind: str | None
     mailbox: str | None
     ssh_key: Path | None
@@ -48,6 +49,7 @@ class SetupOptions(Struct, frozen=True, kw_only=True):
 class SetupResult(Struct):
     """The applied or planned `changes`. The setup is complete unless it is `waiting` for something."""
 
+    url: str
     changes: list[ForgeChange] = field(default_factory=list)
     unprotected: list[MissingProtection] = field(default_factory=list)
     waiting: dict[str, str] = field(default_factory=dict)
@@ -57,11 +59,14 @@ class SetupResult(Struct):
 
 def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable[[str], None]) -> SetupResult:
     """Put the mesh on the forge at `options.url`. Raises `CommandError` and `RepoError`."""
-    checkout, url = open_mesh(repo).require_settings(), normalise_url(options.url)
+    checkout = open_mesh(repo).require_settings()
+    url = _choose_url(checkout.folder, options)
     known = checkout.mesh.forge if checkout.mesh.forge and checkout.mesh.forge.url == url else None
     kind = options.kind or (known.kind if known else detect_kind(url))
     if kind is None:
-        raise UsageError(f"cannot identify the forge at {url}\npass its kind with --forge")
+        raise UsageError(
+            f"cannot identify the forge at {url}\nuse the URL of the repository's main page, or pass --forge"
+        )
     origin, mailbox = open_forge(kind, url), options.mailbox
     if is_same_repository(checkout.mesh.origin, url) or known:
         mailbox = mailbox or repository_name(checkout.mesh.mailbox)
@@ -72,10 +77,29 @@ def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable
         access = Access(("-o", "StrictHostKeyChecking=accept-new"), helpers=checkout.folder)
         clone, history = OperatorClone(checkout.folder), History(cache, access)
         setup = _Setup(
-            options, clone, history, origin=origin, mailbox=origin.sibling(mailbox), on_progress=on_progress
+            options,
+            clone,
+            history,
+            origin=origin,
+            mailbox=origin.sibling(mailbox),
+            on_progress=on_progress,
+            result=SetupResult(url),
         )
         setup.run()
         return setup.result
+
+
+def _choose_url(folder: Path, options: SetupOptions) -> str:
+    """Return the requested URL or else the mesh's. A mistyped URL must not start a second migration."""
+    current = reviewed_forge(folder)
+    if not (url := options.url or (current and current.url)):
+        raise UsageError("this mesh has no forge yet, so the URL is required", "gitmesh forge setup URL")
+    url = normalise_url(url)
+    if current and url != normalise_url(current.url) and not options.move:
+        raise RefusedError(
+            f"this mesh already uses {current.url}\nomit the URL, or pass --move to move the mesh to {url}"
+        )
+    return url
 
 
 class _Setup(Struct):
@@ -85,7 +109,7 @@ class _Setup(Struct):
     origin: Forge
     mailbox: Forge
     on_progress: Callable[[str], None]
-    result: SetupResult = field(default_factory=SetupResult)
+    result: SetupResult
 
     def run(self) -> None:
         folder, ci = self.clone.folder, ci_files(self.origin.kind)
@@ -96,7 +120,7 @@ class _Setup(Struct):
         )
         old = None if is_home else source
         before, controller = self._check_mesh(source, old)
-        moved_to = self._check_repositories(before, old)
+        moved_to = self._check_repositories(before, old, ci)
 
         origin, mailbox = _url(self.origin), _url(self.mailbox)
         changes = {} if moved_to else setup_changes(before, self.origin, origin, mailbox, ci)
@@ -167,17 +191,19 @@ class _Setup(Struct):
             self.on_progress(f"warning: {warning}")
         return checkout, controller
 
-    def _check_repositories(self, checkout: Checkout, old: str | None) -> str | None:
+    def _check_repositories(self, checkout: Checkout, old: str | None, ci: CiFiles) -> str | None:
         """Create missing repositories and refuse foreign content. Return where `old` has moved, if it has."""
         moved_to, mesh = old and self.history.moved_to(old), checkout.mesh
         if moved_to and moved_to != _url(self.origin):
             raise RefusedError(
                 "this mesh has already moved", shlex.join(["git", "remote", "set-url", "origin", moved_to])
             )
+        planned = list(plan_repositories(self.origin, self.mailbox))
+        if not moved_to:  # refuse uncommitted edits before anything is created
+            setup_changes(checkout, self.origin, _url(self.origin), _url(self.mailbox), ci)
         if self.options.ssh_key:
             self._apply(plan_user_key(self.origin, read_public_key(self.options.ssh_key)))
         has_mesh = False
-        planned = list(plan_repositories(self.origin, self.mailbox))
         try:
             for forge in (self.origin, self.mailbox):
                 self._apply(each for each in planned if each.repository == forge.full_name)

@@ -14,6 +14,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.local_git import clone_origin_url
+from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.repo.git.run import without_credentials
 
 PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
@@ -42,7 +43,9 @@ class OperatorClone(Struct, frozen=True):
         ahead = self.unpushed()
         if others := [each for each in ahead if not each.startswith(own_subjects)]:
             listed = "".join(f"\n  {each}" for each in others)
-            raise CommandError(f"main has unrelated commits that are not pushed yet:{listed}", "git push")
+            to_branch = "git switch -c BRANCH && git branch -f main origin/main  # for a pull request"
+            fix = to_branch if reviewed_forge(self.folder) else "git push"
+            raise CommandError(f"main has unrelated commits that are not pushed yet:{listed}", fix)
         if not self.git("rev-list", "-1", "HEAD..origin/main"):
             return False
         behind = "this clone is behind origin and cannot be fast-forwarded"

@@ -22,7 +22,8 @@ def forge() -> None:
 
 
 @forge.command(epilog=_EXAMPLE)
-@click.argument("url")
+@click.argument("url", required=False)
+@click.option("--move", is_flag=True, help="Allow a URL other than the mesh's current forge repository.")
 @click.option(
     "--forge",
     "kind",
@@ -46,7 +47,8 @@ def forge() -> None:
 @repo_option
 @format_option
 def setup(
-    url: str,
+    url: str | None,
+    move: bool,
     kind: str | None,
     mailbox: str | None,
     ssh_key: Path | None,
@@ -63,8 +65,8 @@ def setup(
     The token comes from GITMESH_FORGE_TOKEN, the forge's usual variable, or gh, glab or tea. It is not
     stored.
 
-    Run the command again to resume, to correct changed settings or to upgrade CI. It exits with 75 if it is
-    still waiting for a merge, a deployment or a node.
+    Run the command again to resume, to correct changed settings or to upgrade CI. URL then defaults to the
+    mesh's forge. It exits with 75 if it is still waiting for a merge, a deployment or a node.
     """
     from gitmesh.app.forge_setup.run import SetupOptions, set_up_forge
 
@@ -72,7 +74,13 @@ def setup(
         click.echo("\n  ".join(map(safe, text.splitlines())), err=form == "json")
 
     options = SetupOptions(
-        url=url, kind=kind, mailbox=mailbox, ssh_key=ssh_key, dry_run=dry_run, wait_seconds=60 * wait
+        url=url,
+        move=move,
+        kind=kind,
+        mailbox=mailbox,
+        ssh_key=ssh_key,
+        dry_run=dry_run,
+        wait_seconds=60 * wait,
     )
     with report_errors_as(form):
         result = set_up_forge(repo, options, show)
@@ -95,7 +103,7 @@ def setup(
         elif result.waiting:
             show("the setup is unfinished, and services keep running\nrun this command again to continue")
         else:
-            show(f"the mesh is set up at {url}")
+            show(f"the mesh is set up at {result.url}")
         for note in result.notes:
             show(f"next: {note}")
     if result.waiting and not dry_run:

@@ -19,7 +19,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.verify import VerifyResult, open_fetched
 from gitmesh.host.pull.trust_state import follow_roots
-from gitmesh.repo.git.transport import RepoError, remote_refs, without_credentials
+from gitmesh.repo.git.transport import RemoteError, RepoError, remote_refs, without_credentials
 from gitmesh.trust.documents import FRESH_REF, ReportedRemotes
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError
@@ -46,7 +46,10 @@ def follow_remotes(node: LocalNode, verified: VerifyResult) -> tuple[LocalNode, 
             node = _switch(node, wanted)
             verified.notes.new.append(f"now uses {origin}")
     except (RepoError, VerificationError, InvalidKeyError) as error:
-        verified.notes.remarks.append(f"has not switched to {origin}: {error}")
+        # A forge denies access until setup has read the node's keys from this report and registered them.
+        is_expected = keys and verified.newest and isinstance(error, RemoteError)
+        reason = "waiting for access; if this persists, run `gitmesh forge setup`" if is_expected else error
+        verified.notes.remarks.append(f"has not switched to {origin}: {reason}")
         return node, ReportedRemotes(origin, keys, str(error))
     node.root.update(_FOLLOWED, json.dumps(codec.encode(wanted), sort_keys=True).encode(), 0o600)
     return node, ReportedRemotes(origin, keys) if keys else None
