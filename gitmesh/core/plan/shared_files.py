@@ -45,7 +45,7 @@ def shared_changes(old: Resolution, new: Resolution) -> tuple[SharedChange, ...]
         *_spread_changes(old.mesh, new.mesh),
         *_mesh_file_changes(old.mesh, new.mesh),
     ]
-    found += _reveal_changes(old.mesh, new.mesh)
+    found += [*_reveal_changes(old.mesh, new.mesh), *_revocations(old.mesh, new.mesh)]
     return tuple(sorted([*found, *_catalogue_changes(found)], key=lambda each: each.file))
 
 
@@ -163,6 +163,17 @@ def _reveal_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         )
 
 
+def _revocations(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
+    """Yield each node that is revoked or reinstated, which its own plan omits if it has no assignments."""
+    for name, node in new.nodes.items():
+        if name in old.nodes and (node.state == "revoked") != (old.nodes[name].state == "revoked"):
+            own = (each.id for _, each in _all_assignments(old, new) if each.node == name)
+            yield _build_change(
+                f"{node.at.file} state: {node.state}",
+                (AffectedAssignment(each, "is on this node") for each in own),
+            )
+
+
 def _handed_secret_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
     for name in differing_keys(old.mesh.handed, new.mesh.handed):
         yield _build_change(
@@ -229,7 +240,7 @@ def _mesh_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         )
 
 
-_MESH_ONLY_KEYS = ("origin", "mailbox", "branch", "rollout", "backup", "notify", "gitmesh")
+_MESH_ONLY_KEYS = ("origin", "mailbox", "forge", "branch", "rollout", "backup", "notify", "gitmesh")
 """Keys that are reported although they affect no assignment."""
 
 
