@@ -265,7 +265,9 @@ def test_new_mesh_adds_and_revokes_nodes(operator: Operator, monkeypatch: pytest
         done = operator.run("node", "revoke", "athens")
     assert done.exit_code == 0 and f"gitmesh forge setup {operator.forge.url}" in done.output
     assert open_mesh(world.mesh).mesh.nodes["athens"].state == "revoked"
-    assert operator.run("node", "revoke", "athens").exit_code == 0
+    git(world.mesh, "reset", "-q", "--hard")
+    assert operator.run("node", "revoke", "athens", "--pr").exit_code == 0
+    assert operator.setup(0)["changes"] == [], "setup must not undo a revocation that awaits its merge"
     for url in (mesh.origin, mesh.mailbox):
         assert remote_refs(url, access=world.installed("delphi").access())
         with pytest.raises(RemoteError):

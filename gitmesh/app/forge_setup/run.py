@@ -17,7 +17,7 @@ from gitmesh.app.forge_setup.mesh_files import COMMIT_TITLE, commit_changes, pus
 from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
 from gitmesh.app.forge_setup.ssh_access import is_same_repository, plan_user_key, read_public_key
 from gitmesh.app.nodes.access import route_to
-from gitmesh.app.nodes.deploy_keys import plan_deploy_keys, repository_name
+from gitmesh.app.nodes.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
@@ -153,7 +153,7 @@ class _Setup(Struct):
                 return
             if old:
                 self._move(old, origin, mailbox, is_frozen=bool(moved_to))
-            self._apply(plan_deploy_keys(self.origin, self.mailbox, ready.keys))
+            self._update_keys(after, ready.keys)
             keys_only = bool(controller) and not any((folder / each).exists() for each in _CI_CONTROLLERS)
             self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
             self._await_nodes(after, ready, controller)
@@ -246,6 +246,12 @@ class _Setup(Struct):
             self._step("history", "copy the branches, the deployment and the mailbox", copy)
         self._step("clone", "use it as this clone's origin", switch_clone)
 
+    def _update_keys(self, checkout: Checkout, keys: NeededKeys) -> None:
+        skipped = nodes_under_review(checkout, self.origin)
+        for node, url in skipped.items():
+            self.on_progress(f"skipping the keys of {node} until {url} is merged or closed")
+        self._apply(plan_deploy_keys(self.origin, self.mailbox, keys, skipped=skipped))
+
     def _await_nodes(self, checkout: Checkout, last: NodeProgress, controller: str) -> None:
         """Register keys as nodes report them, until all nodes have switched."""
         if self.options.dry_run:
@@ -253,7 +259,7 @@ class _Setup(Struct):
             return
         for progress in self._poll(partial(fetch_progress, checkout, None), lambda each: each.pending):
             if progress.keys != last.keys:
-                self._apply(plan_deploy_keys(self.origin, self.mailbox, progress.keys))
+                self._update_keys(checkout, progress.keys)
             last = progress
         self.result.waiting |= last.pending
         if last.pending:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.core.declare.declarations import build_remotes_spec
 from gitmesh.core.model.mesh import Node
@@ -39,9 +40,17 @@ def _enrolled_keys(node: Node) -> Mapping[str, str]:
 
 
 def plan_deploy_keys(
-    origin: Forge, mailbox: Forge, needed: NeededKeys, nodes: Collection[str] | None = None
+    origin: Forge,
+    mailbox: Forge,
+    needed: NeededKeys,
+    nodes: Collection[str] | None = None,
+    *,
+    skipped: Collection[str] = (),
 ) -> ForgePlan:
-    """Plan to register the `needed` keys, and to remove the other keys of `nodes` (default: all nodes)."""
+    """Plan to register the `needed` keys, and to remove the other keys of `nodes` (default: all nodes).
+
+    The keys of the `skipped` nodes are neither added nor removed.
+    """
     is_separate = any(role is KeyRole.NODE_MAILBOX for _, role in needed)
     sender = KeyRole.NODE_MAILBOX if is_separate else KeyRole.NODE
     kept = {f"{role} {node}" for node, role in needed}
@@ -54,12 +63,30 @@ def plan_deploy_keys(
             DeployKey(f"{role} {node}", key, writable[role])
             for role in writable
             for (node, each), key in needed.items()
-            if key and each is role
+            if key and each is role and node not in skipped
         ]
         others = {each.title.removeprefix(KEY_PREFIX) for each in forge.deploy_keys().values()} - kept
+        others = {each for each in others if _owner(each) not in skipped}
         yield from plan_keys(
             forge, wanted, [each for each in others if nodes is None or _owner(each) in nodes]
         )
+
+
+def nodes_under_review(checkout: Checkout, origin: Forge) -> dict[str, str]:
+    """Return the URL of an open pull request for each node whose file it changes.
+
+    `node add` and `node revoke` update keys before the merge, so following main would undo them. A pull
+    request cannot preserve the keys of a node that main has revoked.
+    """
+    found = {}
+    # A repository without keys is not set up yet, and may not even exist.
+    for request in origin.pull_requests() if origin.deploy_keys() else ():
+        if not request.from_fork:
+            commits = f"refs/remotes/origin/main...refs/remotes/origin/{request.branch}"
+            changed = git_output(checkout.folder, "diff", "--name-only", commits, "--", "nodes") or ""
+            found |= {Path(each).stem: request.url for each in changed.splitlines()}
+    revoked = {name for name, node in checkout.mesh.nodes.items() if node.state == "revoked"}
+    return {name: url for name, url in found.items() if name not in revoked}
 
 
 def _owner(title: str) -> str:

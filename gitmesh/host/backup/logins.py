@@ -35,7 +35,9 @@ def reconcile_dump_logins(engine: str, backend: Backend, passwords: Mapping[str,
 
 def _reconcile_postgres(backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
     with Postgres().admin_session(backend, "postgres") as session:
-        databases = {str(row[0]) for row in session.run("SELECT datname FROM pg_database WHERE NOT datistemplate")}
+        databases = {
+            str(row[0]) for row in session.run("SELECT datname FROM pg_database WHERE NOT datistemplate")
+        }
         is_member = {str(name): each for name, each in session.run(_POSTGRES_LOGINS, prefix=dump_login(""))}
         for login in is_member.keys() - set(map(dump_login, passwords)):
             session.run(f"ALTER ROLE {quote_identifier(login)} NOLOGIN")
