@@ -200,7 +200,9 @@ def test_upgrade_resumes_after_a_kill_and_keeps_the_old_cluster(house: LabMesh) 
     progress = await_outcome(house, attempt=3)
     assert progress["phase"] == "done", progress
     await_writes(house)
-    house.sh("gitmesh backup run notes")  # its first backup may have coincided with the outage
+    # Backups were enabled during the transfer, so the dump login appears once the new server is healthy.
+    backup = "gitmesh backup run notes >/dev/null 2>&1 || echo failed"
+    house.until("the application is backed up", lambda: not house.sh(backup))
     check_no_write_is_lost(house, "postgres@delphi", since)
     login = "dbname='git ea=' host=127.0.0.1 user=gitea_a password=GMCANARYa"
     assert run_sql(house, f"\\connect \"{login}\"\nSELECT version() ~ 'SQL 18' FROM pages") == "t\n"
