@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -27,10 +27,10 @@ CREDENTIAL = "/root/storage.key"
 
 
 @contextmanager
-def backup_site(folder: Path) -> Iterator[Lab]:
+def backup_site(folder: Path, spares: Sequence[str] = SPARES) -> Iterator[Lab]:
     """Boot the machines, and start SeaweedFS beside the lab's registry."""
     require(WEED.exists(), "no weed (conda-forge has it as seaweedfs)")
-    with boot_machines(folder, SPARES) as booted:
+    with boot_machines(folder, spares) as booted:
         data, around = folder / "s3", booted.network.enclosure
         around.start(*seaweedfs_command(data, f"{MESH}.1", 8333), log=data / "log")
         around.run("curl", "-s", "--retry", "90", "--retry-delay", "1", "--retry-all-errors", STORAGE[3:])

@@ -70,8 +70,9 @@ def clear_confirmations(checkout: Checkout, services: Sequence[LostService]) -> 
     """Return the changes that drop used `fresh` entries, so that a later commit can set them again."""
     changes = {}
     for each in services:
-        if each.fresh and checkout.mesh.assignments[each.id].fresh:
-            draft, _ = open_assignment(checkout, each.id)
+        id_ = each.target if each.target in checkout.mesh.assignments else each.id
+        if each.fresh and checkout.mesh.assignments[id_].fresh:
+            draft, _ = open_assignment(checkout, id_)
             draft.drop(["fresh"])
             changes[draft.path] = draft.blob
     return changes

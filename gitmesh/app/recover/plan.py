@@ -22,6 +22,7 @@ from gitmesh.app.nodes.preflight import FirstMachine, machine_conflicts, ssh_add
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
+from gitmesh.app.recover.roles import CONTROLLER, GIT
 from gitmesh.app.start import check_formats
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -81,6 +82,7 @@ class RecoveryPlan(Struct, kw_only=True):
     lost: tuple[str, ...]
     survivors: tuple[str, ...]
     services: tuple[LostService, ...]
+    origin_name: str = "origin"
     done: list[str] = []
     commit: str = ""
     """The latest commit of this recovery, which leaves main when it is proposed."""
@@ -113,7 +115,7 @@ def find_unfinished(options: RecoverOptions) -> tuple[Path, RecoveryPlan] | None
             plan = msgspec.json.decode((folder / JOURNAL).read_bytes(), type=RecoveryPlan)
             if (plan.url, plan.host) != (options.url, options.host):
                 continue
-            if set(options.lost) - {plan.node} != set(plan.lost):
+            if set(options.lost) - {plan.node, plan.origin_name} != set(plan.lost):
                 raise UsageError(
                     f"the recovery in {folder} was started with other --lost nodes\n"
                     "finish it with the original options, then use `gitmesh node replace` for further nodes"
@@ -179,13 +181,17 @@ def _clone_backup(folder: Path, lost: Sequence[str]) -> Checkout:
         if clone.run_git("config", f"user.{key}").returncode:  # as in the clone that `start` creates
             clone.git("config", f"user.{key}", default)
     clone.git("remote", "set-url", "origin", checkout.mesh.origin)
-    if _git_node(checkout) not in (checkout.mesh.vault, *lost):
+    host = _git_node(checkout) or _origin_name(checkout)
+    if _origin_name(checkout) in lost:
+        if not clone.run_git("ls-remote", "--exit-code", "origin", "refs/heads/main").returncode:
+            raise RefusedError(f"origin still has the repository\nomit --lost {_origin_name(checkout)}")
+    elif host not in (checkout.mesh.vault, *lost):
         try:
             clone.fast_forward()
         except CommandError as error:  # its suggested command needs this clone, which is discarded
             raise CommandError(
-                f"{error.message}\ncheck your access to the git host; if it is lost too, see "
-                f"{GUIDE}#recover-with-plain-restic"
+                f"{error.message}\ncheck your access to the git host; if it is permanently lost, "
+                f"pass --lost {host} to host git on the new machine"
             ) from None
     return open_mesh(folder)
 
@@ -194,10 +200,17 @@ def _plan(
     options: RecoverOptions, checkout: Checkout, reader: BackupReader, taken: int, ssh: tuple[str, str]
 ) -> RecoveryPlan:
     mesh, node = checkout.mesh, newest_root(checkout.files).root.roles.vault.node
-    lost = tuple(sorted(set(options.lost) - {node}))
-    git, controller = _git_node(checkout), node_of(checkout.resolve()[0].holders.get("mesh-controller", ""))
-    if git in lost or controller in lost or git == node != controller:
-        raise RefusedError(f"the lost git host or controller was not on the vault's node {node}\nsee {GUIDE}")
+    origin, resolution = _origin_name(checkout), checkout.resolve()[0]
+    lost = tuple(sorted(set(options.lost) - {node, origin}))
+    hosts_git = origin in options.lost or _git_node(checkout) in (node, *lost)
+    active = {name: each.keys for name, each in mesh.nodes.items() if each.keys and each.state != "revoked"}
+    survivors = tuple(sorted(active.keys() - {node, *lost}))
+    for seat in (GIT, CONTROLLER) if hosts_git else ():
+        if (holder := node_of(resolution.record.holders.get(seat, ""))) in survivors:
+            raise RefusedError(
+                f"the new git host needs the seat `{seat}`, which cannot leave the active node {holder}\n"
+                f"shut it down and pass --lost {holder}, or see {GUIDE}#recover-with-plain-restic"
+            )
     if not (mesh.nodes[node].wireguard or options.address):
         raise UsageError(
             "the mesh uses your own private network\npass the new machine's address with --address"
@@ -209,7 +222,10 @@ def _plan(
     services = plan_lost_services(
         checkout, node, lost, lambda id_: reader.newest_point(store, checkout.record, id_)
     )
-    active = {name: each.keys for name, each in mesh.nodes.items() if each.keys and each.state != "revoked"}
+    added = []
+    if hosts_git and CONTROLLER not in resolution.holders:  # a replaced node treats even new data as lost
+        controller = f"gitmesh-controller@{node}"
+        added.append(LostService(id=controller, target=controller, fresh=("home",)))
     keys = mesh.nodes[node].keys
     return RecoveryPlan(
         url=options.url,
@@ -220,17 +236,23 @@ def _plan(
         node=node,
         epoch=keys.epoch if keys else 0,
         taken=taken,
-        hosts_git=git == node,
-        is_controller=controller == node,
+        hosts_git=hosts_git,
+        is_controller=hosts_git or node_of(resolution.holders.get(CONTROLLER, "")) in (node, *lost),
         lost=lost,
-        survivors=tuple(sorted(active.keys() - {node, *lost})),
-        services=tuple(services),
+        survivors=survivors,
+        services=(*services, *added),
+        origin_name=origin,
     )
+
+
+def _origin_name(checkout: Checkout) -> str:
+    """Return the `--lost` value for a git host outside the mesh. It is never the name of a node."""
+    return checkout.mesh.origin if "origin" in checkout.mesh.nodes else "origin"
 
 
 def _git_node(checkout: Checkout) -> str:
     """Return the node that hosts origin, or "". The seat may still be held after a migration to a forge."""
-    return "" if checkout.mesh.forge else node_of(checkout.resolve()[0].holders.get("mesh-git", ""))
+    return "" if checkout.mesh.forge else node_of(checkout.resolve()[0].holders.get(GIT, ""))
 
 
 def is_node_script(checkout: Checkout, name: str) -> str:

@@ -19,25 +19,26 @@ from gitmesh.app.nodes import start_steps
 from gitmesh.app.nodes.access import route_to
 from gitmesh.app.nodes.await_restore import await_restore
 from gitmesh.app.nodes.deploy_keys import update_node_keys
-from gitmesh.app.nodes.preflight import GIT_HOME
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.nodes.remote_genesis import generate_remote_keys
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
 from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan, is_node_script
-from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder, host_git, take_seat
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
+from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wireguard import endpoint_at, port_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.host.node.home import ETC, HOME
 from gitmesh.host.node.installation import NODE_FILE
-from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.documents import Root
+from gitmesh.vault.handed_secrets import open_handed, seal_handed
+from gitmesh.vault.sops import SopsReadError
 
 _TITLE = "Recover the mesh: "
 
@@ -58,6 +59,7 @@ class MeshRecovery(Struct, frozen=True):
         """
         for name, stage in {
             "git": self._restore_git,
+            "roles": self._move_roles,
             "keys": self._replace_keys,
             "keys-pushed": self._push_keys,
             "vault": self._restore_vault,
@@ -78,13 +80,9 @@ class MeshRecovery(Struct, frozen=True):
             fsops.remove(self.folder / each)
 
     def _restore_git(self) -> None:
-        first = self.plan.machine(checkout := self._open())
-        holder = checkout.mesh.assignments.get(checkout.resolve()[0].holders.get("mesh-git", ""))
-        if holder is None or holder.node not in (first.node, *self.plan.lost):
+        if not self.plan.hosts_git:
             return
-        if not self.plan.hosts_git:  # it managed the repository that the forge has replaced
-            write_changes(checkout, {holder.at.file: None})
-            return
+        first = self.plan.machine(self._open())
         load = (
             'cd $0; cat > mesh.bundle; git --git-dir=. fetch -q mesh.bundle "refs/*:refs/*"; rm mesh.bundle'
         )
@@ -98,10 +96,19 @@ class MeshRecovery(Struct, frozen=True):
             ),
             ShellStep(self.folder, f"git remote set-url origin {shlex.quote(start_steps.remote_url(first))}"),
         )
-        settings = put(put(checkout.files["mesh.yaml"], ["origin"], first.origin), ["mailbox"], first.origin)
-        draft, _ = open_assignment(checkout, holder.id)
-        draft.put_each("place", {"repo": first.repo, "ssh": f"{GIT_HOME}/.ssh"})
-        write_changes(checkout, {"mesh.yaml": settings, draft.path: draft.blob})
+
+    def _move_roles(self) -> None:
+        """Revoke the lost nodes, which releases their seats. The seats decide which keys the node enrols."""
+        plan, checkout = self.plan, self._open()
+        revoked = (_revoked(checkout, name) for name in plan.lost)
+        after = checkout.with_files({each.path: each.blob for each in revoked})
+        if plan.is_controller:
+            after = take_seat(after, CONTROLLER, plan.node).after()
+        if plan.hosts_git:
+            after = host_git(after, plan.machine(after))
+        elif (holder := find_holder(after, GIT)) and holder.node in (plan.node, *plan.lost):
+            after = after.with_files({holder.at.file: None})  # the forge has replaced its repository
+        write_changes(checkout, checkout.differing({**dict.fromkeys(checkout.files), **after.files}))
 
     def _replace_keys(self) -> None:
         plan, checkout = self.plan, self._open()
@@ -127,13 +134,30 @@ class MeshRecovery(Struct, frozen=True):
                 f"warning: dropped the unfinished trust change in {pending.path}, to avoid signing it unseen"
             )
             write_changes(checkout, {pending.path: None})
-        files = {each.path: each.blob for each in (_revoked(checkout, name) for name in plan.lost)}
-        changes = {**files, **clear_confirmations(checkout, plan.services)}
+        changes = clear_confirmations(checkout, plan.services)
         change_root(self._open(), RootEdit(edit, changes), RootSigning(self.options.keys))
         if load_root_chain(self._open()).pending:
             raise CommandError(
                 f"the trust root needs more signatures\nin {self.folder}, run: gitmesh trust sign --key FILE"
             )
+        self._reencrypt_storage_credential()
+
+    def _reencrypt_storage_credential(self) -> None:
+        """Encrypt the credential to the new vault, which needs it for every node that joins later.
+
+        The new file ends the warning that a revoked node knows the value. The vault reports its reuse.
+        """
+        checkout, path = self._open(), f"handed/{CREDENTIAL}.yaml"
+        if path not in checkout.files:
+            return
+        root = newest_root(checkout.files).root
+        try:
+            value = open_handed(CREDENTIAL, checkout.files[path], self.options.recovery_key)
+        except SopsReadError as error:
+            warn(f"warning: nodes that join later cannot use {path}: {error}")
+            return
+        recipients = (root.roles.vault.age, *root.recovery.age)
+        write_changes(checkout, {path: seal_handed(CREDENTIAL, value, recipients)})
 
     def _push_keys(self) -> None:
         clone = OperatorClone(self.folder)

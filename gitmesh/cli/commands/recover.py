@@ -46,7 +46,8 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     "--lost",
     metavar="NODE",
     multiple=True,
-    help="Another lost node, whose services move to HOST. Repeatable.",
+    help="Another lost node, whose services move to HOST, or `origin` for a lost forge or other "
+    "external git host. Repeatable.",
 )
 @storage_key_option
 @host_key_option
@@ -124,6 +125,8 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     yield ""
     yield f"Verified the mesh's backup of {in_utc(plan.taken)}. Its clone will be {folder}."
     yield f"{plan.public} replaces {', '.join((plan.node, *plan.lost))}, whose old keys stop working."
+    if plan.hosts_git:
+        yield "It will host git and the controller. The repository returns to the time of the backup."
     for each in plan.services:
         actions = {
             f"moves to {plan.node}": each.target != each.id,
@@ -144,7 +147,7 @@ def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
         yield f"gitmesh node revoke {node}  # then commit and push; status fails until its secrets rotate"
     yield (
         f"gitmesh backup enable {shlex.quote(plan.url)} --storage-key FILE  "
-        "# with a new credential: the lost machines had the old one, and new nodes cannot receive it"
+        "# with a new credential, if a lost machine may have been stolen"
     )
     for each in plan.services:
         module, _, node = each.target.partition("@")

@@ -13,7 +13,7 @@ from gitmesh.app.nodes import access
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
-from gitmesh.app.recover.plan import GUIDE, RecoverOptions, _clone_backup, _plan
+from gitmesh.app.recover.plan import RecoverOptions, _clone_backup, _plan
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import Point
 from gitmesh.host.backup.job import BackupJob
@@ -116,12 +116,20 @@ def test_outage_does_not_skip_a_backup(file: str, tmp_path: Path, monkeypatch: p
         BackupReader(BackupStorage(URL, Secret("")), Path()).fetch_mesh(tmp_path / BUNDLE, "", ())
 
 
-def test_lost_forge_is_reported_with_the_guide(world: World, tmp_path: Path) -> None:
-    world.edit("mesh.yaml", ["origin"], (tmp_path / "lost").as_uri())
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_origin_is_replaced_only_if_unreachable_and_declared_lost(
+    world: World, tmp_path: Path, is_lost: bool
+) -> None:
+    def clone(name: str, *, declared: bool) -> None:
+        git(world.bare, "bundle", "create", "-q", str(tmp_path / BUNDLE), "--all")
+        _clone_backup(tmp_path / name, ["origin"] * declared)
+
+    world.edit("mesh.yaml", ["origin"], (tmp_path / "lost" if is_lost else world.bare).as_uri())
+    world.write("README.md", "A mesh.\n")
     world.commit_push()
-    git(world.bare, "bundle", "create", "-q", str(tmp_path / BUNDLE), "--all")
-    with pytest.raises(CommandError, match=GUIDE):
-        _clone_backup(tmp_path / "clone", ())
+    with pytest.raises(CommandError, match="--lost origin"):
+        clone("refused", declared=not is_lost)
+    clone("accepted", declared=is_lost)
 
 
 def test_running_node_is_found_after_a_move_to_a_forge(world: World, monkeypatch: pytest.MonkeyPatch) -> None:

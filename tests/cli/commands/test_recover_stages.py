@@ -11,18 +11,25 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app.errors import CommandError
+from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.nodes import remote_enrol
+from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.recover.lost_data import plan_lost_services
+from gitmesh.app.recover import plan as planning
+from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.plan import RecoverOptions, RecoveryPlan, find_unfinished
+from gitmesh.app.recover.roles import CONTROLLER, GIT, take_seat
 from gitmesh.app.recover.stages import MeshRecovery
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import Point
 from gitmesh.core.resolve.backups import credential_id
 from gitmesh.host.backup.job import BackupJob
+from gitmesh.host.backup.restic import BackupStorage
+from gitmesh.trust.secret import Secret
 from gitmesh.vault.local_reveal import value_in_use
+from gitmesh.vault.mailbox import BACKUP
 from tests.cli.commands.test_backup import MODULE, URL, backup, declared, deploy, gitmesh
 from tests.forge.gitea_server import generate_key
 from tests.world import World, git
@@ -54,6 +61,10 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
         return output
 
     monkeypatch.setattr(ShellStep, "run", run)
+    monkeypatch.setattr(FirstMachine, "origin", open_mesh(world.mesh).mesh.origin)
+    monkeypatch.setattr(planning, "route_to", lambda *_: None)
+    monkeypatch.setattr(planning, "_refuse_if_running", lambda *_: None)
+    monkeypatch.setattr(BackupReader, "newest_point", lambda *_: Point(generation=1, time=1, id="12345678"))
     monkeypatch.setattr(BackupJob, "due_times", lambda _: {})
     monkeypatch.setattr(remote_enrol, "install_if_missing", lambda *_: None)
     monkeypatch.setattr(
@@ -72,31 +83,34 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     return world
 
 
-def lose_node(world: World, *, hosts_git: bool) -> None:
+def options_for(world: World, *lost: str) -> RecoverOptions:
+    keys, recovery = [world.folder / "root.key"], world.folder / "recovery.age"
+    address = open_mesh(world.mesh).mesh.nodes["delphi"].address
+    return RecoverOptions(
+        url=URL, host=HOST, keys=keys, recovery_key=recovery, folder=world.mesh, lost=lost, address=address
+    )
+
+
+def lose_node(world: World, *lost: str) -> None:
     shutil.rmtree(world.root("delphi"))
     world.root("delphi").mkdir()
-    point = Point(generation=1, time=1, id="12345678")
-    RecoveryPlan(
-        url=URL,
-        host=HOST,
-        public="new.invalid",
-        port="22",
-        address=None,
-        node="delphi",
-        epoch=1,
-        taken=1,
-        hosts_git=hosts_git,
-        is_controller=True,
-        lost=(),
-        survivors=(),
-        services=tuple(plan_lost_services(open_mesh(world.mesh), "delphi", (), lambda _: point)),
-    ).save(world.mesh)
+    git(world.mesh, "fetch", "-q", "origin", f"+{BACKUP}:{BACKUP}")
+    reader, checkout = BackupReader(BackupStorage(URL, Secret("")), Path()), open_mesh(world.mesh).fetched()
+    planning._plan(options_for(world, *lost), checkout, reader, 1, ("new.invalid", "22")).save(world.mesh)
 
 
-def recover(world: World) -> None:
-    keys, recovery = [world.folder / "root.key"], world.folder / "recovery.age"
-    options = RecoverOptions(url=URL, host=HOST, keys=keys, recovery_key=recovery, folder=world.mesh)
-    started = find_unfinished(options)
+def assign_seats(world: World, node: str, *seats: str) -> None:
+    for seat in seats:
+        draft = take_seat(checkout := open_mesh(world.mesh), seat, node)
+        if seat == GIT:
+            draft.put_each("place", {"repo": "/srv/old.git", "ssh": "/srv/ssh"})
+        write_changes(checkout, checkout.differing(draft.after().files))
+    world.now = int(time.time())
+    deploy(world)
+
+
+def recover(world: World, *lost: str) -> None:
+    started = find_unfinished(options := options_for(world, *lost))
     assert started
     MeshRecovery(*started, options, lambda _: None).run(0, print)
 
@@ -107,7 +121,7 @@ def assert_recovered(world: World) -> None:
 
 @pytest.mark.system
 def test_each_stage_can_be_repeated(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    lose_node(mesh, hosts_git=True)
+    lose_node(mesh, "origin")
     save, interrupted = RecoveryPlan.save, set[int]()
 
     def save_at_second_attempt(plan: RecoveryPlan, folder: Path) -> None:
@@ -124,8 +138,26 @@ def test_each_stage_can_be_repeated(mesh: World, monkeypatch: pytest.MonkeyPatch
     assert_recovered(mesh)
 
 
+@pytest.mark.parametrize("lost", ["athens", pytest.param("origin", marks=pytest.mark.system)])
+def test_new_machine_takes_over_git_and_the_controller(mesh: World, lost: str) -> None:
+    if lost == "athens":
+        mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
+        mesh.enrol("athens")
+        assign_seats(mesh, "athens", GIT, CONTROLLER)
+        with pytest.raises(RefusedError, match="--lost athens"):
+            lose_node(mesh, "origin")
+    lose_node(mesh, lost)
+    recover(mesh, lost)
+    assert_recovered(mesh)
+    holders = open_mesh(mesh.mesh).fetched().record.holders
+    assert (holders[GIT], holders[CONTROLLER]) == ("gitmesh-git@delphi", "gitmesh-controller@delphi")
+    mesh.pull("delphi", int(time.time()))
+    assert (mesh.root("delphi") / "var/lib/mesh/gitmesh-controller/home").is_dir()
+
+
 def test_keys_are_proposed_again_after_a_failed_push_and_new_nodes_can_back_up(mesh: World) -> None:
-    lose_node(mesh, hosts_git=False)
+    assign_seats(mesh, "delphi", CONTROLLER)
+    lose_node(mesh)
     hook = mesh.bare / "hooks/update"
     hook.touch(0o755)
     for rejected in ("refs/heads/*", "refs/heads/main", "refs/heads/main"):
@@ -138,14 +170,11 @@ def test_keys_are_proposed_again_after_a_failed_push_and_new_nodes_can_back_up(m
     recover(mesh)
     assert_recovered(mesh)
 
-    (credential := mesh.folder / "storage.key").touch(0o600)
-    credential.write_text("user:replaced")
-    backup(mesh, "enable", URL, f"--storage-key={credential}", "--wait=0")
     mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
     mesh.enrol("athens")
     mesh.now = int(time.time())
     deploy(mesh)
-    mesh.pull("delphi")
+    assert any("gitmesh hand" in each for each in mesh.pull("delphi").remarks)
     assert value_in_use(mesh.root("delphi"), mesh.files("refs/gitmesh/node/delphi"), credential_id("athens"))
 
 
@@ -162,7 +191,7 @@ def test_recovery_continues_after_each_approval(mesh: World) -> None:
     succeed("approve", f"--key={key}")
     mesh.deploy(int(time.time()))
     git(mesh.mesh, "fetch", "-q")
-    lose_node(mesh, hosts_git=True)
+    lose_node(mesh, "origin")
     for options in (["--restored"], []):
         with pytest.raises(CommandError, match=" ".join(["run: gitmesh approve", *options])):
             recover(mesh)

@@ -1,0 +1,41 @@
+"""Lose a mesh's only node together with its forge."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
+from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.network import WORLD
+from tests.lab.test_forge import in_network_of
+from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, run_on_laptop
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+
+
+def test_new_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path) -> None:
+    with backup_site(tmp_path / "machines", spares=()) as booted:
+
+        def run(line: str) -> str:
+            return run_on_laptop(booted, f"cd example && {line}").said
+
+        run_on_laptop(booted, f"{START} --yes")
+        run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
+        with in_network_of(booted.network.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
+            (booted[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
+            setup = f"gitmesh forge setup {forge.url}/acme/mesh --ssh-key ~/.ssh/id_ed25519.pub"
+            run(f"GITEA_TOKEN=$(cat ~/forge-token) {setup}")
+            run("gitmesh backup run && rm -rf ~/example")
+        booted[SERVER].cut_power()
+
+        recover = (
+            f"gitmesh recover {STORAGE} root@{booted.addresses[SECOND]} --storage-key {CREDENTIAL} --yes "
+            "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
+        )
+        refused = run_on_laptop(booted, recover, check=False)
+        assert refused.status == 1 and "--lost origin" in refused.said, refused.said
+        run_on_laptop(booted, f"{recover} --lost origin")
+        assert booted.addresses[SECOND] in run("git remote get-url origin")
+        run("gitmesh backup run && gitmesh status --watch")
