@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gitmesh.core.model.backup import BackupReport, BackupStatus
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.status import MeshStatus, format_age
@@ -26,11 +27,18 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     """Yield the lines for `gitmesh status`, with the ages of the least recent backup and verification."""
     report = backups_of(status)
     sets = {name: each for name, each in report.sets.items() if each.due}
-    if saved := {name: each for name, each in sets.items() if each.points}:
-        oldest = _ago(min(each.points[-1].time for each in saved.values()), status.now)
-        verified = _verification(min(saved.values(), key=lambda each: each.verified), status.now)
-        yield f"backed up: {join_with_and(saved)} (last backup: {oldest}; verified: {verified})"
-    if missing := [name for name in sets if name not in saved]:
+    saved = {name: each for name, each in sets.items() if each.points}
+    for is_verified in (True, False):
+        if group := {name: each for name, each in saved.items() if bool(each.verified) == is_verified}:
+            oldest = _ago(min(each.points[-1].time for each in group.values()), status.now)
+            age = _verification(min(group.values(), key=lambda each: each.verified), status.now)
+            verified = f"verified: {age}" if is_verified else "awaiting verification"
+            label = "least recent" if len(group) > 1 else "last"
+            yield f"backed up: {join_with_and(group)} ({label} backup: {oldest}; {verified})"
+    # During a move, the new node has not yet listed the points that the old node took.
+    conditions = (each for node in status.nodes for each in node.conditions)
+    moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
+    if missing := [name for name in sets if name not in saved and name not in moving]:
         yield f"no backup yet: {join_with_and(missing)}"
     yield from _uncovered_lines(report)
 

@@ -1,0 +1,29 @@
+"""The backup lines of `gitmesh status`."""
+
+from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
+from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.report.backups import backup_summary
+from gitmesh.report.status import MeshStatus, NodeStatus
+
+CADDY, GITEA = "caddy@athens", "gitea@athens"
+POINTS = (Point(generation=1, time=60, id="5f2c09ab"),)
+
+
+def summary(sets: dict[str, BackupStatus], *conditions: Condition) -> list[str]:
+    states = dict.fromkeys(sets, "healthy")
+    node = NodeStatus("athens", assignments=states, conditions=conditions, backups=BackupReport(sets))
+    return list(backup_summary(MeshStatus("hellas", 1, "", [node], now=600)))
+
+
+def test_unverified_application_does_not_hide_other_verifications() -> None:
+    verified, unverified = summary(
+        {CADDY: BackupStatus(points=POINTS, due=1, verified=300), GITEA: BackupStatus(points=POINTS, due=1)}
+    )
+    assert CADDY in verified and "5 min" in verified and GITEA not in verified
+    assert GITEA in unverified and CADDY not in unverified
+
+
+def test_moving_application_is_not_listed_as_lacking_backups() -> None:
+    sets = dict.fromkeys((CADDY, GITEA), BackupStatus(due=1))
+    (missing,) = summary(sets, Condition(GITEA, Reason.TRANSFERRING, ""))
+    assert CADDY in missing and GITEA not in missing
