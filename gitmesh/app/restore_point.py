@@ -35,17 +35,19 @@ class PointRestore(Struct, frozen=True):
 
 
 def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
-    """Return the point with the ID `at`, or the last one up to that time. Raises `UsageError`."""
+    """Return the point whose ID starts with `at`, or the last one up to that time. Raises `UsageError`."""
     if at is None:
         return max(points)
-    if named := [each for each in points if each.id == at]:
+    if named := [each for each in points if len(at) >= 4 and each.id.startswith(at)]:
+        if len(named) > 1:
+            raise UsageError(f"several restore points start with `{at}`", f"gitmesh backup list {name}")
         return named[0]
     text = at.removesuffix("UTC").strip()
     try:
         time = datetime.fromisoformat(text)
     except ValueError:
         raise UsageError(
-            "--at takes a restore point's ID, a date or a time, such as '2027-01-31 18:00'",
+            "--at takes at least four characters of an ID, a date or a time, such as '2027-01-31 18:00'",
             f"gitmesh backup list {name}",
         ) from None
     # A date includes its whole day, and a time as listed includes its whole minute.

@@ -84,8 +84,11 @@ def test_move_names_the_command_that_renames_a_node(mesh: Path) -> None:
     assert "try: gitmesh node rename athens corinth" in gitmesh("move", "athens", "corinth").output
 
 
-def test_move_of_a_module_to_a_node_names_its_assignment() -> None:
-    assert "try: gitmesh move gitea@athens delphi" in gitmesh("move", "gitea", "delphi").output
+def test_move_of_a_module_to_a_node_needs_a_single_assignment(mesh: Path) -> None:
+    assert gitmesh("move", "gitea", "delphi").exit_code == 0
+    assert (mesh / "assignments/delphi/gitea.yaml").exists() and not (mesh / GITEA).exists()
+    write_mesh(mesh, {GITEA: ""})
+    assert "try: gitmesh move gitea@NODE sparta" in gitmesh("move", "gitea", "sparta").output
 
 
 @pytest.mark.parametrize("command", ["check", "plan HEAD"])

@@ -17,6 +17,18 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 
 
+def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:
+    """Return the edit for `gitmesh move`. If `name` and `to` are both modules, it is a rename."""
+    mesh = checkout.mesh
+    if name in mesh.modules and to in mesh.nodes and f"modules/{to}/module.yaml" not in checkout.files:
+        ids = [id_ for id_ in mesh.assignments if module_of(id_) == name]
+        if len(ids) != 1:
+            fix = f"gitmesh move {name}@NODE {to}" if ids else f"gitmesh assign {name} {to}"
+            raise UsageError(f"`{name}` is assigned to {len(ids) or 'no'} nodes", fix)
+        name = ids[0]
+    return (move_assignment if "@" in name else rename_module)(checkout, name, to)
+
+
 def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
     """Return the edit that moves an assignment. `to` is a node or the new assignment ID."""
     new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
@@ -67,12 +79,6 @@ def rename_module(checkout: Checkout, old: str, new: str) -> MeshEdit:
             raise UsageError(
                 f"`{old}` is not a module, and this command does not rename nodes",
                 f"gitmesh node rename {old} {new}",
-            )
-        if new in mesh.nodes and definition_path not in checkout.files:
-            ids = [id_ for id_ in mesh.assignments if module_of(id_) == old]
-            id_ = ids[0] if len(ids) == 1 else f"{old}@NODE"
-            raise UsageError(
-                f"to move `{old}` to the node `{new}`, specify its current node", f"gitmesh move {id_} {new}"
             )
         fix = (
             f"gitmesh check  # shows the errors in {definition_path}"

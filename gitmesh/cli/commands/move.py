@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.move import move_assignment, rename_module
+from gitmesh.app.workspace.move import move_or_rename
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
@@ -26,7 +26,8 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
 
     Moves ASSIGNMENT to NODE with its identity, values and consumers, so its databases and logins do not
     change. When the commit is deployed, the nodes copy its directories while it runs, and stop it only for
-    the handover. The old copy is kept until you purge it.
+    the handover. The old copy is kept until you purge it. If a module has only one assignment, its name is
+    enough.
 
     Git, the vault and the edge need a manual copy, as do all services if `gitmesh` in mesh.yaml is older than
     0.3.0. `gitmesh plan` shows which data moves automatically.
@@ -38,5 +39,4 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo, fetch=True)
-        operation = move_assignment if "@" in assignment else rename_module
-        save_and_print(operation(checkout, assignment, to), form)
+        save_and_print(move_or_rename(checkout, assignment, to), form)

@@ -54,6 +54,8 @@ def pull(world: World) -> set[Reason]:
     [
         (None, 2),
         ("00007230", 0),
+        ("0000729", 1),
+        ("0008", 2),
         ("1970-01-02", 1),
         ("1970-01-02 02:00 UTC", 0),
         ("1970-01-02T03:01:29+01:00", 0),
@@ -63,7 +65,7 @@ def test_point_is_selected_by_id_or_time(at: str | None, index: int) -> None:
     assert select_point(APP, POINTS, at) == POINTS[index]
 
 
-@pytest.mark.parametrize("at", ["1970-01-01", "yesterday", ""])
+@pytest.mark.parametrize("at", ["1970-01-01", "yesterday", "", "0000"])
 def test_no_later_point_is_substituted(at: str) -> None:
     with pytest.raises(UsageError):
         select_point(APP, POINTS, at)
