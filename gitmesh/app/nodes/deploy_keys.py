@@ -78,7 +78,7 @@ def nodes_under_review(checkout: Checkout, origin: Forge) -> dict[str, str]:
     `node add` and `node revoke` update keys before the merge, so following main would undo them. A pull
     request cannot preserve the keys of a node that main has revoked.
     """
-    found = {}
+    found: dict[str, str] = {}
     # A repository without keys is not set up yet, and may not even exist.
     for request in origin.pull_requests() if origin.deploy_keys() else ():
         if not request.from_fork:
