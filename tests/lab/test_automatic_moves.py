@@ -15,6 +15,7 @@ from itertools import pairwise
 
 import pytest
 
+from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.mesh import code_blocks
@@ -52,6 +53,12 @@ def set_up(booted: Lab) -> None:
     booted[LAPTOP].run("tee", "/root/.netrc", given=f"machine {SITE} login admin password {password}\n")
     join = code_blocks((PROJECT / "docs/tutorial/second-node.md").read_text())[0].splitlines()[0]
     run_on_laptop(booted, f"cd example && echo y | script -qec '{join}' /dev/null")
+    # Postpone the controller's timer, so that only the end of a transfer can trigger its record.
+    timer = "/run/systemd/system/example.gitmesh-controller.deploy.job.timer.d"
+    booted[SERVER].shell(
+        f"mkdir {timer} && printf '[Timer]\\nOnCalendar=\\nOnActiveSec=1d\\n' > {timer}/test.conf && "
+        "systemctl daemon-reload"
+    )
     run_on_laptop(booted, f"""curl -fsSn --json '{{"name": "moving"}}' {API}/user/repos""")
     run_on_laptop(booted, f"""curl -fsSn --json '{{"title": "Files"}}' {REPOSITORY}/issues""")
 
@@ -63,9 +70,16 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         yield made
 
 
+def open_transfers(booted: Lab) -> set[str]:
+    show = "cd example && git fetch -q && git show origin/deploy:"
+    record, deploy = (run_on_laptop(booted, show + each).said for each in ("record.json", "deploy.json"))
+    confirmed = read_unverified(deploy.encode(), DocumentKind.DEPLOY).payload.get("confirmed", ())
+    return json.loads(record).get("transfers", {}).keys() - {each.partition(":")[0] for each in confirmed}
+
+
 def commit(booted: Lab, line: str) -> None:
-    """Have the controller record the previous move, then push the change that `line` makes."""
-    booted[SERVER].shell("systemctl start example.gitmesh-controller.deploy.job")
+    """Wait until the controller has recorded the previous move, then push the change that `line` makes."""
+    wait_until(booted, lambda: not open_transfers(booted))
     run_on_laptop(
         booted, f"cd example && git fetch -q && {line} && git add -A && git commit -m Move && git push"
     )

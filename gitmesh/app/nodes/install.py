@@ -17,6 +17,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.own_wheel import WHEEL, build_constraints, build_wheel
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import NODE_FILE
@@ -214,9 +215,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
     if survey.one("root"):
         # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status
         # reports that failure until the next run.
-        yield ShellStep(
-            host, "systemctl start --all --state=failed '*.gitmesh-controller.*.job.service' || true"
-        )
+        yield ShellStep(host, f"systemctl start --all --state=failed '{CONTROLLER_UNITS}' || true")
 
 
 def install_if_missing(host: str, on_step: StepCallback) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+CONTROLLER_UNITS = "*.gitmesh-controller.*.job.service"
+"""A systemctl pattern for the bundled controller's job."""
 _PATHLESS_OPTIONS = re.compile(r"(?: --restored| --if-changed| --wait[ =]\d+| --format[ =]\w+)*")
 """The options of `gitmesh deploy` that take no path."""
 

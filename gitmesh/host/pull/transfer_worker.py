@@ -21,6 +21,7 @@ from gitmesh.core.data import handover
 from gitmesh.core.data.handover import FINAL, OUTCOMES, AwaitPeers, Enter, has_reached
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, with_start_times
+from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.transfer import Offer, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
@@ -103,6 +104,8 @@ def run_worker(installed: Installation, id_: str, log: Callable[[str], None]) ->
         for _ in range(_FOLLOW_UP_PULLS if journal.transfer.holds else 2):
             run("systemctl", "start", SERVICE)
             time.sleep(2)  # systemd refuses a sixth start within ten seconds
+        # The next move or purge needs a deploy that records this outcome. Other nodes have no such unit.
+        run("systemctl", "start", "--all", "--no-block", CONTROLLER_UNITS)
 
 
 class _TransferWorker:
