@@ -154,7 +154,8 @@ class LabMesh:
     def runs(self, node: str, container: str) -> bool:
         """Return whether the container is running on the node."""
         asked = ("podman", "ps", "--quiet", f"--filter=name=^{container}$")
-        return bool(self.lab[node].run(*asked, check=False).said.strip())
+        # The output includes standard error, so look for a container ID.
+        return bool(re.search(r"(?m)^[0-9a-f]{12}$", self.lab[node].run(*asked, check=False).said))
 
     def next_minute(self) -> None:
         """Trigger a pull on every running machine. Faster timers would waste CPU on empty pulls."""
