@@ -116,7 +116,7 @@ def _imports(file: Path) -> set[str]:
 
 
 OTHER_RANDOMNESS = {
-    "host/restore/postgres.py": "the key that confines psql for one load",
+    "host/data/drivers/postgres.py": "the key that confines psql for one load",
     "fsops.py": "names of staged files",
     "vault/sops.py": "the key of each file and the nonce of each value",
 }
@@ -132,4 +132,5 @@ def test_no_other_module_makes_a_secret() -> None:
         for file in package.rglob("*.py")
         if _imports(file) & {"secrets", "random", "uuid"}
     }
-    assert makers - OTHER_RANDOMNESS.keys() == {"vault/generate.py"}
+    # A transfer's temporary rsync password is the one exception to this rule; see ARCHITECTURE.md.
+    assert makers - OTHER_RANDOMNESS.keys() == {"vault/generate.py", "host/pull/transfer_worker.py"}
