@@ -31,6 +31,7 @@ COMMANDS = {
     },
     "Inspect and troubleshoot": {
         "status": "gitmesh.cli.commands.status:status",
+        "list": "gitmesh.cli.commands.list:list_services",
         "logs": "gitmesh.cli.commands.logs:logs",
         "show": "gitmesh.cli.commands.show:show",
         "explain": "gitmesh.cli.commands.explain:explain",
@@ -117,6 +118,7 @@ KEEP_PRIVATE = frozenset(
 _IMPORT_PATHS = {name: where for commands in COMMANDS.values() for name, where in commands.items()}
 
 
+_LIST = ("to list services", "gitmesh list")
 _REMOVE = ("to remove a service", "gitmesh unassign MODULE NODE")
 _SECRETS = (
     ("to supply a secret", "gitmesh hand NAME"),
@@ -129,7 +131,8 @@ _UPGRADE = (
 )
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "delete": [_REMOVE],
-    "ps": [("to list services", "gitmesh status")],
+    "ls": [_LIST],
+    "ps": [_LIST],
     "remove": [_REMOVE],
     "rm": [_REMOVE],
     "rollback": [("to roll back, run `git revert` and push", "see docs/how-to/rollback.md")],

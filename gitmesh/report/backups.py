@@ -30,7 +30,7 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     saved = {name: each for name, each in sets.items() if each.points}
     for is_verified in (True, False):
         if group := {name: each for name, each in saved.items() if bool(each.verified) == is_verified}:
-            oldest = _ago(min(each.points[-1].time for each in group.values()), status.now)
+            oldest = format_ago(min(each.points[-1].time for each in group.values()), status.now)
             age = _verification(min(group.values(), key=lambda each: each.verified), status.now)
             verified = f"verified: {age}" if is_verified else "awaiting verification"
             label = "least recent" if len(group) > 1 else "last"
@@ -49,8 +49,8 @@ def set_table(report: BackupReport, now: int) -> Iterator[str]:
     for name, each in report.sets.items():
         last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
         due = in_utc(max(each.due, now)) if each.due else "before upgrades"
-        rows.append((name, _ago(last, now), size, str(len(each.points)), _verification(each, now), due))
-    yield from _aligned(rows)
+        rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
+    yield from aligned(rows)
     yield from _uncovered_lines(report)
 
 
@@ -61,7 +61,7 @@ def point_table(sets: Mapping[str, BackupStatus]) -> Iterator[str]:
         for name, status in sets.items()
         for each in status.points
     ]
-    return _aligned([("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), *rows])
+    return aligned([("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), *rows])
 
 
 def format_size(size: int) -> str:
@@ -76,14 +76,14 @@ def _uncovered_lines(report: BackupReport) -> Iterator[str]:
 
 
 def _verification(status: BackupStatus, now: int) -> str:
-    return _ago(status.verified, now) + (", read but not restored" if status.read_only else "")
+    return format_ago(status.verified, now) + (", read but not restored" if status.read_only else "")
 
 
-def _ago(time: int, now: int) -> str:
+def format_ago(time: int, now: int) -> str:
     """Round up to minutes, so that `status --watch` does not redraw every second."""
     return f"{format_age(max(60, now - time))} ago" if time else "never"
 
 
-def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)

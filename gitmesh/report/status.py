@@ -15,6 +15,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.report.hint import Hint
+from gitmesh.report.service_facts import ServiceFacts
 from gitmesh.report.ssh_commands import Ssh, with_ssh
 from gitmesh.report.uses import Use
 from gitmesh.report.wording import in_utc
@@ -169,6 +170,7 @@ class MeshStatus(Struct, frozen=True):
     """The assignments that hold `mesh-vault` and `mesh-controller`."""
     issued: int = 0
     """The time of the deployment."""
+    services: Mapping[str, ServiceFacts] = field(default_factory=dict)
     redundant_warnings: Collection[str] = ()
     """The entries of `unpublished` that a condition also reports. Only the JSON output lists them."""
 
@@ -321,6 +323,7 @@ def as_json(status: MeshStatus) -> Json:
                 "assignments": {
                     assignment: {
                         "state": state,
+                        "urls": list(status.services.get(assignment, ServiceFacts()).urls),
                         "why": list(node.why.get(assignment, ())),
                         "remarks": list(node.remarks.get(assignment, ())),
                     }

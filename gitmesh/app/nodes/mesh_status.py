@@ -45,6 +45,7 @@ from gitmesh.report.report_summary import (
 )
 from gitmesh.report.rotations import rotation_condition, running_rotations
 from gitmesh.report.safe import safe
+from gitmesh.report.service_facts import service_facts
 from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
@@ -291,6 +292,7 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
         vault=published.record.holders.get("mesh-vault", ""),
         controller=published.record.holders.get("mesh-controller", ""),
         issued=head.deploy.issued,
+        services=service_facts(declared.values()),
     )
 
 

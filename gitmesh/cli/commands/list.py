@@ -1,0 +1,61 @@
+"""`gitmesh list`: list the deployed services."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from gitmesh.app.errors import UsageError
+from gitmesh.cli import completers
+from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+
+
+def _complete_state(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
+    from gitmesh.report.services import SERVICE_STATES
+
+    return [each for each in SERVICE_STATES if each.startswith(prefix)]
+
+
+@click.command("list", epilog="Example: gitmesh list athens --state failed --state down")
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=completers.nodes_and_services)
+@click.option(
+    "--state",
+    "states",
+    metavar="STATE",
+    multiple=True,
+    shell_complete=_complete_state,
+    help="List only services in this state, such as healthy, failed, down or waiting. Can be repeated.",
+)
+@repo_option
+@credentials_option
+@format_option
+def list_services(
+    names: Sequence[str], states: Sequence[str], repo: Path | None, credentials: Path | None, form: str
+) -> None:
+    """List services with their state, URL and version.
+
+    Pass the NAME of a node, module or assignment to list only its services. States and backups come from the
+    nodes' signed reports. VERSION is the image tag in the current deployment; a service that is not healthy
+    may still run the previous image.
+
+    Exits with 0 even if a service has failed. Run `gitmesh status` for causes and fixes.
+    """
+    from msgspec import to_builtins
+
+    from gitmesh.app.status import filter_status, read_status
+    from gitmesh.report.services import SERVICE_STATES, service_table, services_of
+
+    with report_errors_as(form):
+        if unknown := [each for each in states if each not in SERVICE_STATES]:
+            raise UsageError(f"unknown state `{unknown[0]}`; available: {', '.join(SERVICE_STATES)}")
+        overview = read_status(repo, credentials)
+        overview = filter_status(overview, names) if names else overview
+    services = [each for each in services_of(overview) if not states or each.state in states]
+    if form == "json":
+        click.echo(json.dumps({"v": 1, "services": to_builtins(services)}))
+    else:
+        click.echo("\n".join(service_table(services, overview.status.now)))

@@ -1,0 +1,34 @@
+"""The public URLs and images of deployed assignments. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import Struct, field
+
+from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.resolve.uniqueness import normalise_name
+
+
+class ServiceFacts(Struct, frozen=True):
+    """What the deployment declares for an assignment. `images` is keyed by container."""
+
+    urls: tuple[str, ...] = ()
+    images: Mapping[str, str] = field(default_factory=dict)
+
+
+def service_facts(declarations: Iterable[Declaration]) -> dict[str, ServiceFacts]:
+    """Return the facts of each assignment, by ID."""
+    specs = {id_: spec for each in declarations for id_, spec in each.assignments.items()}
+    urls: dict[str, list[str]] = {}
+    for spec in specs.values():
+        for route in spec.provides["route"].consumers if "route" in spec.provides else ():
+            if name := route.asks.get("name"):
+                urls.setdefault(assignment_of(route.to), []).append(f"https://{normalise_name(name)}")
+    return {
+        id_: ServiceFacts(
+            tuple(urls.get(id_, ())), {name: each.image for name, each in spec.containers.items()}
+        )
+        for id_, spec in specs.items()
+    }
