@@ -60,7 +60,7 @@ class AuditResult(Struct, frozen=True):
     own_record: bool = False
 
 
-class _DeployCommit(Struct, frozen=True):
+class DeployCommit(Struct, frozen=True):
     """A commit of the deploy branch and its parent, which is None if the history ends there."""
 
     commit: str
@@ -77,11 +77,11 @@ def audit(origin: Origin, number: int = NEWEST) -> AuditResult:
         remote_state = origin.fetch_state(readers=False)
         deploy_commit = _find_deploy(origin, number)
         files = read_files(origin.cache, deploy_commit.commit, size_limits.RECORD)
-        head = _verify_past_head(files, remote_state.roots)
+        head = verify_past_head(files, remote_state.roots)
         keys = verifying_keys(head.trusted.root.roles.approver.keys)
         signers = signed_by(files["approval.json"], DocumentKind.APPROVAL, keys)
         approved_record(files, head)
-        record, own = _input_record(origin, deploy_commit, head, files)
+        record, own = input_record(origin, deploy_commit, head, files)
         differs = _find_mismatches(
             origin, deploy_commit, head, files=files, record=record, roots=remote_state.roots
         )
@@ -92,7 +92,7 @@ def audit(origin: Origin, number: int = NEWEST) -> AuditResult:
 
 def _find_mismatches(
     origin: Origin,
-    deploy_commit: _DeployCommit,
+    deploy_commit: DeployCommit,
     head: Head,
     *,
     files: Mapping[str, bytes],
@@ -140,18 +140,16 @@ def base_of_premature_deploy(
     ):
         return None
     files = read_files(origin.cache, commit, size_limits.RECORD)
-    return _input_record(origin, _DeployCommit(commit, parent), _verify_past_head(files, roots), files)[
-        0
-    ], since
+    return input_record(origin, DeployCommit(commit, parent), verify_past_head(files, roots), files)[0], since
 
 
 def _approval_at(origin: Origin, commit: str) -> Approval:
-    """Return the unverified approval in a deploy commit. `_input_record` checks the digest chain."""
+    """Return the unverified approval in a deploy commit. `input_record` checks the digest chain."""
     blob = read_file(origin.cache, commit, "approval.json", size_limits.HEAD) or b""
     return unverified_document(Approval, blob, size_limits.HEAD)
 
 
-def _find_deploy(origin: Origin, number: int) -> _DeployCommit:
+def _find_deploy(origin: Origin, number: int) -> DeployCommit:
     """Return the deploy branch's commit for deploy `number`. Raise `RepoError` if it is missing."""
     commit = fetch(origin.cache, origin.url, [WHOLE_REF], access=origin.access).get(WHOLE_REF)
     if commit is None:
@@ -161,7 +159,7 @@ def _find_deploy(origin: Origin, number: int) -> _DeployCommit:
         before = next(iter(parents_of(origin.cache, commit)), None)
         oldest = _deploy_seq_at(origin, commit)
         if number in (NEWEST, oldest):
-            return _DeployCommit(commit, before)
+            return DeployCommit(commit, before)
         commit = before
     raise RepoError(
         f"deploy {number} is not on the deploy branch, whose oldest deploy is {oldest}", "gitmesh audit"
@@ -177,7 +175,7 @@ def _deploy_seq_at(origin: Origin, commit: str) -> int:
     return found
 
 
-def _verify_past_head(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
+def verify_past_head(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
     """Verify a deploy's signed documents as of their issue time, under the trust root of that time."""
     blob = files.get("deploy.json", b"")
     payload = read_unverified(blob, DocumentKind.DEPLOY, size_limits.HEAD).payload
@@ -191,8 +189,8 @@ def _verify_past_head(files: Mapping[str, bytes], roots: Mapping[str, bytes]) ->
     return verify_head(bundle, trusted, Counters(root_version=trusted.root.version), issued)
 
 
-def _input_record(
-    origin: Origin, deploy_commit: _DeployCommit, head: Head, files: Mapping[str, bytes]
+def input_record(
+    origin: Origin, deploy_commit: DeployCommit, head: Head, files: Mapping[str, bytes]
 ) -> tuple[Record, bool]:
     """Return the deploy's input record, and whether its own record substitutes for a missing predecessor.
 

@@ -13,7 +13,7 @@ from gitmesh.report.safe import safe
 from gitmesh.report.uses import Use, describe_losses
 
 _VAULT, _GIT, _CONTROLLER = "mesh-vault", "mesh-git", "mesh-controller"
-_SEAT_EFFECTS = {
+SEAT_EFFECTS = {
     _VAULT: "new secrets, rotations and reveals need the vault; running services are not affected",
     _GIT: "deploys and reports need the git host; nodes keep running their last accepted deploy",
     _CONTROLLER: "renewals need the controller, as do deploys that no hook or workflow runs",
@@ -54,7 +54,7 @@ def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]
     """Return the effects of losing `node`, which is one of `nodes`."""
     stop = sorted(id_ for id_ in record.assignments if node_of(id_) == node)
     seats = {
-        seat: holder for seat, holder in record.holders.items() if holder in stop and seat in _SEAT_EFFECTS
+        seat: holder for seat, holder in record.holders.items() if holder in stop and seat in SEAT_EFFECTS
     }
     modules = {module_of(id_) for id_ in stop}
     # A node has at most one assignment per module.
@@ -159,7 +159,7 @@ def render(loss: Loss) -> str:
     parts = {
         "services that stop": list(loss.stop),
         "affected services on other nodes": list(describe_losses(loss.lack)),
-        "blocked operations": [_SEAT_EFFECTS[each] for each in loss.seats],
+        "blocked operations": [SEAT_EFFECTS[each] for each in loss.seats],
         "data stored only on this node (recoverable only from a backup)": [
             f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
         ],

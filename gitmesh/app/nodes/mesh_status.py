@@ -243,7 +243,16 @@ def fetch_remarks(checkout: Checkout) -> list[str]:
 
 def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
     """Fetch the mesh's current status. Raises `CommandError`, `VerificationError` and `RepoError`."""
-    published = _fetch_verified(open_readable(repo), credentials, mail=True)
+    return status_of(fetch_with_reports(repo, credentials), credentials)
+
+
+def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:
+    """Fetch and verify the current deployment and the mailbox. Raises like `collect_status`."""
+    return _fetch_verified(open_readable(repo), credentials, mail=True)
+
+
+def status_of(published: PublishedMesh, credentials: Path | None) -> MeshStatus:
+    """Return the status of a mesh that was fetched with its reports. Raises like `collect_status`."""
     mesh, head, now, declared = (
         published.checkout.mesh,
         published.head,

@@ -30,11 +30,17 @@ def offers_of(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, list[s
     return offers
 
 
+def all_offers(mesh: Mesh) -> dict[str, list[str]]:
+    """Return the sorted IDs of the mesh's valid assignments that provide each contract."""
+    return offers_of(
+        mesh, (each for _, each in sorted(mesh.assignments.items()) if loaded_cleanly(mesh, each))
+    )
+
+
 def candidates_of(mesh: Mesh, requirement: Requirement) -> Candidates:
     """Return the eligible and excluded providers of a module requirement whose contract exists."""
-    assignments = [each for _, each in sorted(mesh.assignments.items()) if loaded_cleanly(mesh, each)]
     contract = mesh.contracts[requirement.contract]
-    return candidates_among(mesh, offers_of(mesh, assignments).get(contract.name, []), requirement, contract)
+    return candidates_among(mesh, all_offers(mesh).get(contract.name, []), requirement, contract)
 
 
 def candidates_among(

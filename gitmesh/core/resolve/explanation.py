@@ -10,7 +10,7 @@ from gitmesh.core.model.declaration import AnswerHole, Hole, SecretHole, TextWit
 from gitmesh.core.model.mesh import Assignment, Json, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.bindings import Binding
-from gitmesh.core.resolve.candidates import candidates_of
+from gitmesh.core.resolve.candidates import all_offers, candidates_among
 from gitmesh.core.resolve.choose import FOR_MESH, OWN_NODE, PINNED, RECORDED, seat_of
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
@@ -60,11 +60,25 @@ def explain_requirements(
     """
     consumer = resolution.mesh.assignments[assignment]
     requires = resolution.mesh.modules[consumer.module].requires.values()
+    offers = all_offers(resolution.mesh)
     return tuple(
-        _explain_requirement(resolution, record, consumer, each)
+        _explain_requirement(resolution, record, consumer, each, offers, with_fields=True)
         for each in requires
         if requirement in (None, each.name)
     )
+
+
+def explain_choices(resolution: Resolution) -> dict[str, list[Explanation]]:
+    """Explain the requirements of every assignment, without the values of their fields."""
+    mesh, offers = resolution.mesh, all_offers(resolution.mesh)
+    return {
+        id_: [
+            _explain_requirement(resolution, resolution.record, consumer, each, offers, with_fields=False)
+            for each in mesh.modules[consumer.module].requires.values()
+        ]
+        for id_, consumer in mesh.assignments.items()
+        if consumer.module in mesh.modules
+    }
 
 
 def asks_of(resolution: Resolution, assignment: str, requirement: str) -> tuple[FieldExplanation, ...]:
@@ -76,7 +90,13 @@ def asks_of(resolution: Resolution, assignment: str, requirement: str) -> tuple[
 
 
 def _explain_requirement(
-    resolution: Resolution, record: Record, consumer: Assignment, requirement: Requirement
+    resolution: Resolution,
+    record: Record,
+    consumer: Assignment,
+    requirement: Requirement,
+    offers: Mapping[str, list[str]],
+    *,
+    with_fields: bool,
 ) -> Explanation:
     binding = resolution.bindings.get((consumer.id, requirement.name))
     by, rule = (None, None) if binding is None else (binding.by, binding.rule)
@@ -89,17 +109,22 @@ def _explain_requirement(
         by=by,
         rule=rule,
         recorded=entry.providers.get(requirement.name, entry.ports.get(requirement.name)),
-        others=_unchosen_providers(resolution, requirement, by, rule),
-        parts=() if binding is None else _explain_fields(resolution, binding),
+        others=_unchosen_providers(resolution, requirement, offers, by, rule),
+        parts=_explain_fields(resolution, binding) if binding and with_fields else (),
     )
 
 
 def _unchosen_providers(
-    resolution: Resolution, requirement: Requirement, by: str | None, rule: str | None
+    resolution: Resolution,
+    requirement: Requirement,
+    offers: Mapping[str, list[str]],
+    by: str | None,
+    rule: str | None,
 ) -> dict[str, str]:
     if requirement.kind is not ProviderKind.MODULE or requirement.contract not in resolution.mesh.contracts:
         return {}
-    candidates = candidates_of(resolution.mesh, requirement)
+    contract = resolution.mesh.contracts[requirement.contract]
+    candidates = candidates_among(resolution.mesh, offers.get(contract.name, []), requirement, contract)
     if rule is None:
         eligible = dict.fromkeys(candidates.able, "could provide it")
     else:
