@@ -49,6 +49,9 @@ from gitmesh.trust.secret import Secret
 RESPONSE_TIMEOUT_SECONDS = 30.0
 """Caddy responds only once the new configuration is running."""
 
+HOLD_SECONDS = 30
+"""How long a request waits for a service that is down before it fails."""
+
 _T = TypeVar("_T")
 _TRIES = 5
 """The number of attempts after a concurrent configuration change or a dropped connection."""
@@ -64,11 +67,23 @@ _TRANSPORTS: dict[str, dict[str, Json]] = {
     # A private address has no trusted certificate, so the connection is encrypted but not verified. Caddy
     # 2.11 and later would send that address as Host instead of the requested name.
     "https": {
-        "transport": {"protocol": "http", "tls": {"insecure_skip_verify": True}},
+        "transport": {"tls": {"insecure_skip_verify": True}},
         "headers": {"request": {"set": {"Host": ["{http.request.hostport}"]}}},
     },
-    "h2c": {"transport": {"protocol": "http", "versions": ["h2c", "2"]}},
+    "h2c": {"transport": {"versions": ["h2c", "2"]}},
 }
+
+_KEEP_SMALL_BODY: Json = {
+    "handler": "subroute",
+    "routes": [
+        {
+            "match": [{"header_regexp": {"Content-Length": {"pattern": "^[0-9]{1,5}$"}}}],
+            "handle": [{"handler": "vars", "gitmesh_body": "{http.request.body}"}],
+        }
+    ],
+}
+"""Older Caddy versions close a request's body after a failed connection attempt. Reading this placeholder
+replaces the body with a copy in memory, which survives. Larger bodies and streams are not copied."""
 
 
 class CaddyEdge:
@@ -295,6 +310,14 @@ def build_route(backend: Backend, consumer: Consumer) -> dict[str, Json]:
         "handler": "reverse_proxy",
         "upstreams": [{"dial": f"{at}:{port}"}],
         **_TRANSPORTS[scheme],
+        # Packets to a container that was just removed are dropped, and only a new connection gets through.
+        "transport": {"protocol": "http", "dial_timeout": "2s", **_TRANSPORTS[scheme].get("transport", {})},
+        # Caddy retries any request that failed to connect. After connecting, it retries only `retry_match`.
+        "load_balancing": {
+            "try_duration": f"{HOLD_SECONDS}s",
+            "try_interval": "250ms",
+            "retry_match": [{"method": ["GET", "HEAD", "OPTIONS"]}],
+        },
         STREAM_CLOSE_DELAY: _STREAM_GRACE_PERIOD,
     }
-    return {"match": [{"host": [name]}], "handle": [proxy], "terminal": True}
+    return {"match": [{"host": [name]}], "handle": [_KEEP_SMALL_BODY, proxy], "terminal": True}

@@ -15,6 +15,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from threading import Thread
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from cryptography import x509
@@ -85,11 +86,14 @@ def test_route_is_rendered_as_caddy_config() -> None:
     assert build_route(BACKEND, consumer_with(name="Git.Exämple.ORG.")) == {
         "match": [{"host": ["git.xn--exmple-cua.org"]}],
         "handle": [
+            ANY,
             {
                 "handler": "reverse_proxy",
                 "upstreams": [{"dial": "10.7.0.11:31004"}],
+                "transport": {"protocol": "http", "dial_timeout": "2s"},
+                "load_balancing": ANY,
                 "stream_close_delay": "24h",
-            }
+            },
         ],
         "terminal": True,
     }

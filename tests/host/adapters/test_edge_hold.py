@@ -1,0 +1,127 @@
+"""Caddy holds requests while a service restarts, and never repeats one that may have changed something."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import closing
+from http.client import HTTPConnection, parse_headers
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.host.adapters import edge
+from tests.host.adapters.test_edge import admin_request
+from tests.host.server_benches import EdgeBench
+from tests.host.servers import ADDRESS, caddy_in, free_port, newer_caddy_in
+
+pytestmark = pytest.mark.real
+
+
+class Site:
+    """A route to a port on which the test plays the service."""
+
+    def __init__(self, bench: EdgeBench, pool: ThreadPoolExecutor) -> None:
+        self.bench, self._pool, self.port = bench, pool, free_port()
+        app = bench.consumer()
+        self.app = replace(app, asks={**app.asks, "upstream": f"athens.hellas.internal:{self.port}"})
+        self.route()
+
+    def route(self) -> None:
+        self.bench.adapter.ensure(self.bench.backend, self.app, None)
+        self.bench.adapter.confirm(self.bench.backend, self.app, None)
+
+    def listen(self, backlog: int = 8) -> socket.socket:
+        listener = socket.create_server((ADDRESS, self.port), backlog=backlog)
+        listener.settimeout(10)
+        return listener
+
+    def send(self, method: str, body: bytes | None = None) -> Future[int]:
+        """Send a request through Caddy, and return its future status."""
+        connection = HTTPConnection(str(self.app.asks["name"]))
+        connection.sock = self.bench.connected(connection.host)
+        connection.request(method, "/", body)
+
+        def status() -> int:
+            with closing(connection):
+                return connection.getresponse().status
+
+        return self._pool.submit(status)
+
+
+@pytest.fixture(params=[caddy_in, newer_caddy_in], ids=["debian", "newer"])
+def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    with ThreadPoolExecutor() as pool:
+        yield Site(EdgeBench(request, request.param), pool)
+
+
+def read_body(connection: socket.socket) -> bytes:
+    with connection.makefile("rb") as stream:
+        stream.readline()
+        return stream.read(int(parse_headers(stream).get("Content-Length", 0)))
+
+
+def respond(connection: socket.socket) -> bytes:
+    """Answer one request, and return its body."""
+    body = read_body(connection)
+    connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+    return body
+
+
+def reset(connection: socket.socket) -> None:
+    read_body(connection)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    connection.close()
+
+
+def test_requests_wait_while_connections_are_refused(site: Site) -> None:
+    for method, body in (("GET", None), ("DELETE", None), ("POST", b"\xff{env.HOME}" * 9000)):
+        status = site.send(method, body)
+        assert not wait([status], 0.3).done
+        with site.listen() as listener, listener.accept()[0] as connection:
+            assert respond(connection) == (body or b"")
+            assert status.result() == 200
+
+
+def test_only_safe_requests_are_repeated_after_a_reset(site: Site) -> None:
+    with site.listen() as listener:
+        status = site.send("HEAD")
+        reset(listener.accept()[0])
+        kept_alive = listener.accept()[0]
+        respond(kept_alive)
+        assert status.result() == 200
+        status = site.send("GET")
+        reset(kept_alive)
+        kept_alive = listener.accept()[0]
+        respond(kept_alive)
+        assert status.result() == 200
+        status = site.send("POST", b"order=1")
+        reset(kept_alive)
+        assert status.result() == 502
+        status = site.send("POST")
+        reset(listener.accept()[0])
+        assert status.result() == 502
+        listener.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            listener.accept()
+
+
+def test_request_waits_while_packets_are_dropped(site: Site) -> None:
+    # Linux drops connection attempts while the backlog is full.
+    with site.listen(backlog=0), socket.create_connection((ADDRESS, site.port)):
+        status = site.send("GET")
+        assert not wait([status], 2.5).done
+    with site.listen() as listener, listener.accept()[0] as connection:
+        respond(connection)
+        assert status.result() == 200
+
+
+def test_older_route_gains_a_bounded_hold(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    admin_request(site.bench, "DELETE", f"/id/gitmesh-{site.app.as_}/handle/1/load_balancing")
+    monkeypatch.setattr(edge, "HOLD_SECONDS", 1)
+    site.route()
+    status = site.send("GET")
+    assert not wait([status], 0.3).done
+    assert status.result() == 502
