@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import json
 import unicodedata
+from itertools import chain
+
+import msgspec
 
 from gitmesh.core.model.mesh import Json
 
@@ -23,9 +25,8 @@ MAX_DEPTH = 64
 MAX_INTEGER = (1 << 53) - 1
 """The maximum magnitude of an integer. JSON parsers that use doubles round larger ones."""
 
-
-_ONLY_STRINGS = {str}
-"""The usual set of key or value types. Comparing type sets is faster than checking each item."""
+_ENCODER = msgspec.json.Encoder(order="sorted", enc_hook=str.__str__)
+"""The hook converts subclasses of `str`, the only other types that pass `_check_structure`."""
 
 
 class NotCanonicalError(Exception):
@@ -35,14 +36,16 @@ class NotCanonicalError(Exception):
 def encode(value: Json) -> bytes:
     """Encode a value as canonical JSON, with tuples as lists. Raises `NotCanonicalError`."""
     _check_structure(value)
-    text = json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
-    if not text.isascii() and not unicodedata.is_normalized("NFC", text):
-        # An escape such as `\n` before a combining mark only looks composable, so check the raw strings.
-        _check_nfc(value)
     try:
-        return text.encode("utf-8")
+        blob = _ENCODER.encode(value)
     except UnicodeEncodeError:
         raise NotCanonicalError("a string contains a lone surrogate") from None
+    except TypeError:
+        raise NotCanonicalError("a key is not a string") from None
+    if not blob.isascii() and not unicodedata.is_normalized("NFC", blob.decode()):
+        # An escape such as `\n` before a combining mark only looks composable, so check the raw strings.
+        _check_nfc(value)
+    return blob
 
 
 def decode(blob: bytes, limit: int = DEFAULT_LIMIT) -> Json:
@@ -50,10 +53,10 @@ def decode(blob: bytes, limit: int = DEFAULT_LIMIT) -> Json:
     if len(blob) > limit:
         raise NotCanonicalError(f"{len(blob)} bytes exceed the limit of {limit}")
     try:
-        value = json.loads(blob.decode("utf-8"))
+        value = msgspec.json.decode(blob)
     except RecursionError:
         raise NotCanonicalError(f"nested deeper than {MAX_DEPTH} levels") from None
-    except ValueError:  # not UTF-8, not JSON, or an integer of thousands of digits
+    except (ValueError, msgspec.DecodeError):  # not UTF-8, not JSON, or an integer of thousands of digits
         raise NotCanonicalError("not valid UTF-8 JSON") from None
     if encode(value) != blob:
         raise NotCanonicalError("the JSON is not in canonical form")
@@ -84,27 +87,27 @@ def from_base64(text: Json) -> bytes:
 
 
 def _check_structure(value: Json) -> None:
-    """Reject non-canonical types, numbers and depths. Iterative, so deep input cannot overflow the stack."""
-    pending: list[tuple[Json, int]] = [(value, 0)]
-    while pending:
-        item, depth = pending.pop()
-        kind = type(item)
-        if kind is dict or kind is list or kind is tuple:
-            if depth == MAX_DEPTH:
-                raise NotCanonicalError(f"nested deeper than {MAX_DEPTH} levels")
+    """Reject non-canonical types, numbers and depths. One pass per level is fast and needs no stack."""
+    level = [value]
+    for _ in range(MAX_DEPTH + 1):
+        below = []
+        for item in level:
+            kind = type(item)
             if kind is dict:
-                if set(map(type, item)) - _ONLY_STRINGS and not all(isinstance(key, str) for key in item):
-                    raise NotCanonicalError("a key is not a string")
-                item = item.values()
-            if set(map(type, item)) != _ONLY_STRINGS:
-                pending += [(each, depth + 1) for each in item if type(each) is not str]
-        elif kind is int:
-            if not -MAX_INTEGER <= item <= MAX_INTEGER:
-                raise NotCanonicalError("an integer is 2^53 or larger")
-        elif not (item is None or isinstance(item, str | bool)):
-            raise NotCanonicalError(
-                "a number is not an integer" if kind is float else "a value cannot be represented in JSON"
-            )
+                below.append(item.values())
+            elif kind is list or kind is tuple:
+                below.append(item)
+            elif kind is int:
+                if not -MAX_INTEGER <= item <= MAX_INTEGER:
+                    raise NotCanonicalError("an integer is 2^53 or larger")
+            elif not (item is None or kind is bool or isinstance(item, str)):
+                raise NotCanonicalError(
+                    "a number is not an integer" if kind is float else "a value cannot be represented in JSON"
+                )
+        if not below:
+            return
+        level = [each for each in chain.from_iterable(below) if type(each) is not str]
+    raise NotCanonicalError(f"nested deeper than {MAX_DEPTH} levels")
 
 
 def _check_nfc(value: Json) -> None:

@@ -136,3 +136,10 @@ def test_non_canonical_base64_is_rejected(text: object) -> None:
     assert canonical.from_base64("QQ==") == b"A"
     with pytest.raises(NotCanonicalError):
         canonical.from_base64(text)
+
+
+def test_escapes_and_key_order_match_the_encoder_of_earlier_releases() -> None:
+    characters = map(chr, (0x1F600, 0xFFFF, 0x2029, 0x2028, *range(0x2FF, -1, -1)))
+    value = {each * count: each * 17 for each in characters for count in (2, 1)}
+    expected = json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+    assert encode(value) == expected.encode()

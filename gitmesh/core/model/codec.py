@@ -13,18 +13,20 @@ A class that is not encoded as an object defines `encode_json` and `decode_json`
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from enum import StrEnum
 from functools import cache, partial
+from itertools import repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin
 
 from msgspec import NODEFAULT, Struct
-from msgspec.structs import fields
+from msgspec.structs import astuple, fields
 
 Model = TypeVar("Model")
-_Decoder = Callable[[Any, str], Any]
-"""A function of (JSON value, location for errors) that decodes the value or raises `DecodeError`."""
+_Decoder = Callable[[Any], Any]
+"""Decodes a JSON value or raises `DecodeError`. Each caller prepends its part of the error's location, so
+that valid input never pays for building one."""
 
 VERSION = 1
 """The `v` field of every document that this release reads, signed or not."""
@@ -44,32 +46,50 @@ class DecodeError(Exception):
 
 def encode(value: Any, *, strict: bool = False) -> Any:
     """Convert model objects to JSON. Fields at their default are omitted; with `strict`, only None."""
-    if type(value) in _SCALARS:
-        return value
-    if hasattr(value, "encode_json"):
-        return value.encode_json()
-    if isinstance(value, Struct):
-        return {
-            key: encode(getattr(value, name), strict=strict)
-            for key, name, _, omitted in _field_layout(type(value), strict)
-            if omitted is NODEFAULT or getattr(value, name) != omitted
-        }
-    if isinstance(value, Mapping):
-        # Skip the call for strings: the largest mappings, such as node addresses, hold only text.
-        return {
-            key: each if type(each) is str else encode(each, strict=strict) for key, each in value.items()
-        }
-    if isinstance(value, list | tuple):
-        return [encode(each, strict=strict) for each in value]
-    if isinstance(value, frozenset):
-        return sorted(value)
-    # The serialiser rejects any remaining non-JSON value.
-    return str(value) if isinstance(value, StrEnum) else value
+    return _ENCODERS[strict][type(value)](value)
+
+
+class _Encoders(dict[type, Callable[[Any], Any]]):
+    """The encoder of each type, built on first use. Strings, the most common values, skip the call."""
+
+    def __init__(self, *, strict: bool) -> None:
+        self.strict = strict
+
+    def __missing__(self, kind: type) -> Callable[[Any], Any]:
+        return self.setdefault(kind, self._build(kind))
+
+    def _build(self, kind: Any) -> Callable[[Any], Any]:
+        if hasattr(kind, "encode_json"):
+            return lambda value: value.encode_json()
+        if issubclass(kind, Struct):
+            layout = _field_layout(kind, self.strict)
+            keys, defaults = [each[0] for each in layout], [each[3] for each in layout]
+            return lambda value: {
+                key: each if type(each) is str else self[type(each)](each)
+                for key, omitted, each in zip(keys, defaults, astuple(value))  # noqa: B905 - `strict` is slow
+                if each != omitted
+            }
+        if issubclass(kind, Mapping):
+            return lambda value: {
+                key: each if type(each) is str else self[type(each)](each) for key, each in value.items()
+            }
+        if issubclass(kind, list | tuple):
+            return lambda value: [self[type(each)](each) for each in value]
+        if issubclass(kind, frozenset):
+            return sorted
+        # The serialiser rejects any remaining non-JSON value.
+        return str if issubclass(kind, StrEnum) else lambda value: value
+
+
+_ENCODERS = {strict: _Encoders(strict=strict) for strict in (False, True)}
 
 
 def decode(kind: type[Model], value: Any, where: str = "", *, strict: bool = False) -> Model:
     """Decode `value`, or raise `DecodeError` at `where`. `strict` selects the form of trust documents."""
-    return cast(Model, _decoder_for(cast(Any, kind), strict)(value, where))
+    try:
+        return cast(Model, _decoder_for(cast(Any, kind), strict)(value))
+    except DecodeError as error:
+        raise DecodeError(f"{where}{error}") from None
 
 
 def encode_document(document: Any, *, strict: bool = False) -> dict[str, Any]:
@@ -105,9 +125,9 @@ def _decoder_for(kind: Any, strict: bool) -> _Decoder:
     """Return the decoder for a type. It is cached because inspecting a type costs more than decoding."""
     origin, parts = get_origin(kind), get_args(kind)
     if kind is Any:
-        return lambda value, _: value
+        return lambda value: value
     if kind in _SCALARS:
-        return partial(_decode_scalar, kind)
+        return _decode_text if kind is str else partial(_decode_scalar, kind)
     if origin is Annotated:
         read = _decoder_for(parts[0], strict)
         return partial(_decode_and_validate, read, parts[1].check) if strict else read
@@ -123,79 +143,103 @@ def _decoder_for(kind: Any, strict: bool) -> _Decoder:
     if issubclass(kind, StrEnum):
         return partial(_decode_enum, {str(each): each for each in kind})
     if hasattr(kind, "decode_json"):
-        return cast(_Decoder, kind.decode_json)
-    keys = {
-        key: (name, _decoder_for(hint, strict), omitted)
-        for key, name, hint, omitted in _field_layout(kind, strict)
-    }
-    return partial(_decode_struct, kind, keys)
+        return partial(kind.decode_json, where="")
+    layout = _field_layout(kind, strict)
+    keys = {key: (name, _decoder_for(hint, strict)) for key, name, hint, _ in layout}
+    required = dict.fromkeys(key for key, _, _, omitted in layout if omitted is NODEFAULT)
+    return partial(_decode_struct, kind, keys, required.keys())
 
 
-def _decode_scalar(kind: type, value: Any, where: str) -> Any:
+def _decode_scalar(kind: type, value: Any) -> Any:
     if type(value) is not kind:  # `isinstance` would accept True as an integer
-        raise DecodeError(f"{where}: expected {_SCALARS[kind]}")
+        raise DecodeError(f": expected {_SCALARS[kind]}")
     return value
 
 
-def _decode_and_validate(read: _Decoder, check: Callable[[Any], str | None], value: Any, where: str) -> Any:
-    problem = check(read(value, where))
+_decode_text = partial(_decode_scalar, str)
+"""Mappings and structs skip this call for strings, the most common values."""
+
+
+def _decode_and_validate(read: _Decoder, check: Callable[[Any], str | None], value: Any) -> Any:
+    problem = check(read(value))
     if problem is not None:
-        raise DecodeError(f"{where}: expected {problem}")
+        raise DecodeError(f": expected {problem}")
     return value
 
 
-def _decode_enum(members: Mapping[str, StrEnum], value: Any, where: str) -> StrEnum:
+def _decode_enum(members: Mapping[str, StrEnum], value: Any) -> StrEnum:
     if not isinstance(value, str) or value not in members:
-        raise DecodeError(f"{where}: expected {', '.join(members)}")
+        raise DecodeError(f": expected {', '.join(members)}")
     return members[value]
 
 
-def _decode_union(options: list[_Decoder], nullable: bool, value: Any, where: str) -> Any:
+def _decode_union(options: list[_Decoder], nullable: bool, value: Any) -> Any:
     if value is None and nullable:
         return None
     for read in options[:-1]:
         try:
-            return read(value, where)
+            return read(value)
         except DecodeError:
             continue
-    return options[-1](value, where)
+    return options[-1](value)
 
 
-def _decode_list(collection: Any, read: _Decoder, value: Any, where: str) -> Any:
+def _decode_list(collection: Any, read: _Decoder, value: Any) -> Any:
     if not isinstance(value, list):
-        raise DecodeError(f"{where}: expected a list")
-    return collection(read(each, f"{where}[{number}]") for number, each in enumerate(value))
+        raise DecodeError(": expected a list")
+    return collection(_decode_items(repeat(read), value))
 
 
-def _decode_tuple(items: list[_Decoder], value: Any, where: str) -> tuple[Any, ...]:
+def _decode_tuple(items: list[_Decoder], value: Any) -> tuple[Any, ...]:
     if not isinstance(value, list) or len(value) != len(items):
-        raise DecodeError(f"{where}: expected a list of {len(items)} items")
-    return tuple(read(value[number], f"{where}[{number}]") for number, read in enumerate(items))
+        raise DecodeError(f": expected a list of {len(items)} items")
+    return tuple(_decode_items(items, value))
 
 
-def _decode_mapping(
-    read_key: _Decoder, read: _Decoder, quote_keys: bool, value: Any, where: str
-) -> dict[str, Any]:
+def _decode_items(readers: Iterable[_Decoder], values: list[Any]) -> list[Any]:
+    found = []
+    try:
+        for read, each in zip(readers, values, strict=False):
+            found.append(read(each))
+    except DecodeError as error:
+        raise DecodeError(f"[{len(found)}]{error}") from None
+    return found
+
+
+def _decode_mapping(read_key: _Decoder, read: _Decoder, quote_keys: bool, value: Any) -> dict[str, Any]:
     """Decode an object's keys and values. With `quote_keys`, errors may reveal name-like keys."""
     if not isinstance(value, dict):
-        raise DecodeError(f"{where}: expected an object")
-    return {
-        read_key(key, f"{where}: a key"): read(
-            each, f"{where}[{key}]" if quote_keys and _NAME.fullmatch(key) else where
-        )
-        for key, each in value.items()
-    }
+        raise DecodeError(": expected an object")
+    found = {}
+    for key, each in value.items():
+        try:
+            name = key if read_key is _decode_text and type(key) is str else read_key(key)
+        except DecodeError as error:
+            raise DecodeError(f": a key{error}") from None
+        try:
+            found[name] = each if read is _decode_text and type(each) is str else read(each)
+        except DecodeError as error:
+            raise DecodeError(
+                f"[{key}]{error}" if quote_keys and _NAME.fullmatch(key) else str(error)
+            ) from None
+    return found
 
 
-def _decode_struct(kind: Any, keys: Mapping[str, tuple[str, _Decoder, Any]], value: Any, where: str) -> Any:
+def _decode_struct(
+    kind: Any, keys: Mapping[str, tuple[str, _Decoder]], required: Set[str], value: Any
+) -> Any:
     if not isinstance(value, dict):
-        raise DecodeError(f"{where}: expected an object")
-    if not value.keys() <= keys.keys():
-        raise DecodeError(f"{where}: unknown key")
+        raise DecodeError(": expected an object")
+    present = value.keys()
+    if not present <= keys.keys():
+        raise DecodeError(": unknown key")
     given = {}
-    for key, (name, read, omitted) in keys.items():
-        if key in value:
-            given[name] = read(value[key], f"{where}.{key}")
-        elif omitted is NODEFAULT:
-            raise DecodeError(f"{where}: {key} is missing")
+    for key, each in value.items():
+        name, read = keys[key]
+        try:
+            given[name] = each if read is _decode_text and type(each) is str else read(each)
+        except DecodeError as error:
+            raise DecodeError(f".{key}{error}") from None
+    if not required <= present:
+        raise DecodeError(f": {next(key for key in required if key not in value)} is missing")
     return kind(**given)
