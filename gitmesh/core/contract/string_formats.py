@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address
 
 from gitmesh.core.model.hostname import has_invalid_character
@@ -15,6 +16,7 @@ _URI = r"(?i)[a-z][a-z0-9+.-]*:(?://(?:[^\s/?#]+|(?=/))|(?!//))[^\s<>\"\\^`{|}]*
 _DATE = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])", re.ASCII)
 
 
+@lru_cache(maxsize=1 << 14)  # every reference to a route validates its name
 def _is_hostname(value: str) -> bool:
     """Return whether `value` is a DNS name. Unicode and a trailing dot are allowed."""
     if has_invalid_character(value):

@@ -22,7 +22,7 @@ from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.definition.unused import unused_requirements
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
-from gitmesh.core.model.record import AssignmentRecord, DataOrigin, ProviderReturn, Record
+from gitmesh.core.model.record import EMPTY, AssignmentRecord, DataOrigin, ProviderReturn, Record
 
 
 def locate_events(
@@ -59,6 +59,8 @@ class RecordUpdate(Struct, frozen=True, dict=True):
     def next_entry(self, id_: str, before: AssignmentRecord, wanted: AssignmentRecord) -> AssignmentRecord:
         """Return `wanted`, which is derived from the commit alone, with the state of its data."""
         assignment = self.mesh.assignments[id_]
+        if self._has_no_data_state(assignment, before, wanted):
+            return wanted
         fresh = self._fresh_requirements(assignment, before, wanted)
         datasets = {}
         for name, recorded, event in locate_events(self.mesh, assignment.node, before, wanted):
@@ -80,6 +82,20 @@ class RecordUpdate(Struct, frozen=True, dict=True):
             ran_as=_possible_writers(self.mesh, before) if entry.places or entry.resources else (),
         )
         return _with_removed_requirements(self.mesh.modules[assignment.module], before, entry)
+
+    def _has_no_data_state(
+        self, assignment: Assignment, before: AssignmentRecord, wanted: AssignmentRecord
+    ) -> bool:
+        """Return whether the assignment is new or unchanged, with no event or history to record.
+
+        Nearly all assignments of a large mesh are. Later stages add the fields that this ignores.
+        """
+        has_events = self.new_ids or assignment.fresh or assignment.moved is not False or assignment.from_
+        return (
+            self.tracks_data
+            and not (has_events or self.successors or self._unused[assignment.module])
+            and replace(before, versions={}, upgrades={}, folders={}) in (wanted, EMPTY.of(assignment.id))
+        )
 
     def _fresh_requirements(
         self, assignment: Assignment, before: AssignmentRecord, wanted: AssignmentRecord

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -54,7 +55,10 @@ def update_orphans(
     mesh: Mesh, before: Record, after: Record, in_transit: Iterable[Orphan] = ()
 ) -> tuple[Record, dict[str, ReclaimedOrphan]]:
     """Return `after` with existing and new orphans, and the reclaimed orphans by ID."""
-    changed = (each for each in before.assignments.items() if each[1] != after.assignments.get(each[0]))
+    locations = attrgetter("as_", "places", "moving", "providers", "leaving", "resources")
+    changed = (
+        each for each in before.assignments.items() if locations(each[1]) != locations(after.of(each[0]))
+    )
     candidates = [*(copy for id_, entry in changed for copy in copies_of(id_, entry)), *in_transit]
     if not (candidates or before.orphans or before.purging):
         return replace(after, next_orphan=before.next_orphan), {}

@@ -38,6 +38,7 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
     """
     mesh, before, formats = draft.mesh, draft.demand.known, draft.formats
     unfit: dict[tuple[str, str], list[tuple[Assignment, str]]] = {}
+    conflicts: dict[tuple[str, str, FixedSecret], str] = {}  # a module's assignments share its schemas
     for id_, entry in draft.entries.items():
         assignment, previous = mesh.assignments[id_], before.of(id_)
         named = () if isinstance(assignment.fresh, bool) else assignment.fresh
@@ -50,8 +51,9 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
                     f"{id_}.{name}", f"`fresh` regenerates the secret `{name}`", at, mesh.gitmesh
                 )
             elif name in previous.secrets and (name not in named or name in previous.fresh):
-                why = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, previous.secrets[name])
-                if why:
+                if (key := (assignment.module, name, previous.secrets[name])) not in conflicts:
+                    conflicts[key] = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, key[2])
+                if why := conflicts[key]:
                     unfit.setdefault((assignment.module, name), []).append((assignment, why))
     for (_, name), group in unfit.items():
         yield _secret_unfit_refusal(mesh, name, group, can_read(formats, V0_2))

@@ -91,6 +91,8 @@ def check_unassigned(mesh: Mesh, record: Record, needed: AssignmentRequirements)
     left: dict[str, list[str]] = {}
     for consumer, requirements in needed:
         entry = record.of(consumer.id)
+        if not entry.leaving and mesh.assignments.keys() >= {*entry.providers.values()}:
+            continue
         for requirement in requirements:
             provider = entry.providers.get(requirement.name)
             if provider_was_unassigned(mesh, consumer, requirement, provider):

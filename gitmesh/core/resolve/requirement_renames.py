@@ -68,6 +68,8 @@ def original_names(requires: Mapping[str, Requirement], entry: AssignmentRecord)
     be mistaken for the original.
     """
     before = _previous_names(requires, entry)
+    if not (before or entry.was):
+        return {}
     lasts = {name: before.get(name, name) for name in requires if name in before or name in entry.was}
     originals = {name: entry.was.get(last, last) for name, last in lasts.items()}
     return {name: first for name, first in originals.items() if name != first or requires[name].was}
@@ -166,7 +168,7 @@ def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
         entry = draft.demand.known.of(assignment.id)
         has_content = {*entry.places, *entry.resources, *entry.secrets}
         for name, each in requires.items():
-            if {name, each.was} <= has_content and (assignment.module, name) not in seen:
+            if each.was and {name, each.was} <= has_content and (assignment.module, name) not in seen:
                 seen.add((assignment.module, name))
                 yield _late_rename_refusal(assignment, each)
         for name, first in names.items():

@@ -325,9 +325,11 @@ def _resolve_secrets(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) ->
     secrets = {}
     # A module's own generated secret differs between assignments only in its ID and owner.
     own: dict[tuple[str, str], ResolvedSecret] = {}
-    for (consumer, name), binding in sorted(bindings.items(), key=itemgetter(0)):
+    with_credential = (each for each in bindings.items() if each[1].contract.credential)
+    for (consumer, name), binding in sorted(with_credential, key=itemgetter(0)):
         if alike := own.get((binding.consumer.module, name)):
-            secrets[f"{consumer}.{name}"] = replace(alike, id=f"{consumer}.{name}", assignment=consumer)
+            id_ = f"{consumer}.{name}"
+            secrets[id_] = replace(alike, id=id_, assignment=consumer)
         elif secret := secret_of(mesh, binding):
             secrets[secret.id] = secret
             if secret.own and secret.kind == "made":

@@ -54,8 +54,9 @@ def check_names(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 def _seniority(binding: Binding, record: Record, earlier: Mesh | None) -> tuple[bool, bool, str, str]:
     """Return a sort key that puts unchanged and deployed consumers first."""
-    consumer, key = binding.consumer, _operator_key(binding) or ""
+    consumer = binding.consumer
     was = None if earlier is None else earlier.assignments.get(consumer.id)
+    key = "" if was is None else _operator_key(binding) or ""
     changed = was is None or was.values.get(key) != consumer.values.get(key)
     return changed, consumer.id not in record.assignments, consumer.id, binding.requirement.name
 

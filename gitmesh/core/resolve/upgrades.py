@@ -120,14 +120,14 @@ def version_changes(
     orphaned: dict[str, dict[str, str]] = {}
     for each in taken.values():
         orphaned.setdefault(each.assignment, {}).update(each.orphan.versions)
+    by_module = {name: image_data_versions(module) for name, module in mesh.modules.items()}
     for id_, entry in after.assignments.items():
-        earlier = before.of(id_)
+        earlier, reads = before.of(id_), by_module[mesh.assignments[id_].module]
         previous = {**orphaned.get(id_, {}), **earlier.versions}
         if earlier.not_started and _tracks_attempts(after, entry):
-            reads = image_data_versions(mesh.modules[mesh.assignments[id_].module])
             changed = (name for name, version in earlier.versions.items() if reads.get(name) != version)
             previous |= {name: data_version(earlier, name) for name in changed}
-        if previous:
+        if previous and (previous != reads or earlier.earlier):
             yield from _assignment_version_changes(mesh, mesh.assignments[id_], earlier, entry, previous)
 
 
@@ -305,12 +305,14 @@ def with_versions(
         assignment = mesh.assignments[id_]
         versions = by_module[assignment.module]
         if versions and (entry.places or entry.resources):
-            tracked = before.of(id_).versions and _tracks_attempts(after, entry) and id_ not in converted
+            last = before.of(id_)
+            upgraded = last.versions and (last.versions != versions or last.upgrades)
+            tracked = upgraded and _tracks_attempts(after, entry) and id_ not in converted
             assignments[id_] = replace(
                 entry,
                 versions=versions,
-                earlier=_unmigrated_versions(before.of(id_), entry, versions),
-                upgrades=_next_upgrade_attempts(mesh, assignment, before.of(id_), entry) if tracked else {},
+                earlier=_unmigrated_versions(last, entry, versions),
+                upgrades=_next_upgrade_attempts(mesh, assignment, last, entry) if tracked else {},
                 addresses=_addresses_to_record(mesh, assignment, entry)
                 if assignment.module in by_hand
                 else {},
