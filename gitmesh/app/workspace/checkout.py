@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, MeshNotFoundError
@@ -23,7 +24,7 @@ from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
 
 
-class Checkout(Struct, frozen=True):
+class Checkout(Struct, frozen=True, dict=True):
     """A mesh repository at `commit`, or its working tree if `commit` is None.
 
     `refused` holds the refusals from loading the files. `where` describes the source of `record`.
@@ -42,9 +43,14 @@ class Checkout(Struct, frozen=True):
     """If `files` are merged with main, the branch's own versions of the files that main changed."""
     fetch_failed: bool = False
     """Whether `fetched` could not reach origin, so that `record` may be outdated."""
+    cache: Cache = field(default_factory=Cache)
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """Return the resolution, and the refusals from both loading and resolving."""
+        return self._resolved
+
+    @cached_property
+    def _resolved(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         resolution = resolve(self.mesh, self.record)
         # If mesh.yaml is invalid, its default release, domain and choices would cause spurious refusals.
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
@@ -81,11 +87,19 @@ class Checkout(Struct, frozen=True):
         return {path: blob for path, blob in changes.items() if self.files.get(path) != blob}
 
     def with_files(self, changes: Mapping[str, bytes | None]) -> Checkout:
-        """Return a reloaded copy with `changes` applied. None removes a file."""
+        """Return a copy with `changes` applied, loading only those files. None removes a file."""
         changed = {**self.files, **changes}
         files = {path: blob for path, blob in changed.items() if blob is not None}
-        mesh, refused = load(files)
-        return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
+        latest = self._latest_edit
+        if not latest or latest[0].files != files:
+            mesh, refused = load(files, self.cache)
+            latest[:] = [replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))]
+        return latest[0]
+
+    @cached_property
+    def _latest_edit(self) -> list[Checkout]:
+        """The last result of `with_files`, because several steps of a command inspect the same edit."""
+        return []
 
     def preview(self, changes: Mapping[str, bytes | None]) -> Checkout:
         """Return a copy with `changes` applied that keeps the refusals about links and unfinished merges."""
@@ -124,6 +138,7 @@ def open_mesh(
         record=record,
         where=where,
         warnings=tree.warnings,
+        cache=cache,
     )
     if revision is None and not quiet:
         report_unreadable_files(checkout)

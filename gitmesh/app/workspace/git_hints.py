@@ -51,7 +51,7 @@ def _undisputed_mesh(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
     with suppress(RepoError):
         trees.insert(0, open_tree(checkout.folder, "refs/remotes/origin/main"))
     for tree in trees:
-        mesh = load(tree.files)[0]
+        mesh = load(tree.files, checkout.cache)[0]
         if _CLAIM_CODES.isdisjoint(each.code for each in resolve(mesh, checkout.record).refusals):
             break
     return mesh

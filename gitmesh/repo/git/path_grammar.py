@@ -25,6 +25,8 @@ SOURCE_DEPTH = 4
 """Maximum path components below a module's directory: three directories and a file."""
 _NAME = re.compile(NAME)
 _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})?", re.ASCII)
+_COMMON_DOCUMENT = re.compile(rf"(?:nodes|assignments/[^/]+)/(?:{NAME})\.yaml")
+"""Nearly every path of a large mesh."""
 _DROP_IN = re.compile(r"[a-z0-9][a-z0-9@.-]*", re.ASCII)
 _NOTE_OR_BACKUP = re.compile(r"\.yaml\.|\.(?:md|txt)$|^readme$")
 """A note or a backup file, such as `a.yaml.orig`."""
@@ -82,6 +84,8 @@ class TreeEntry(Struct, frozen=True):
 
 def classify_path(path: str, shape: Shape) -> PathMeaning | PathFault:
     """Return the role or fault of `path`, whose parent directories are already accepted."""
+    if shape is Shape.FILE and _COMMON_DOCUMENT.fullmatch(path):
+        return PathMeaning.DOCUMENT
     parts = path.split("/")
     if parts[0] == "catalogue" and len(parts) > 1:
         return _classify_catalogue_path(parts, shape)
@@ -281,7 +285,8 @@ def classify_entries(entries: Iterable[TreeEntry]) -> tuple[dict[str, TreeEntry]
 def ignored_file_warnings(entries: Iterable[TreeEntry]) -> tuple[Refusal, ...]:
     """Return warnings about ignored files that look like documents with a wrong extension."""
     shapes = {each.path: each.shape for each in entries}
-    found = (_WRONG_EXTENSION.fullmatch(path) for path, shape in shapes.items() if shape is Shape.FILE)
+    others = (path for path, shape in shapes.items() if not path.endswith(".yaml") and shape is Shape.FILE)
+    found = map(_WRONG_EXTENSION.fullmatch, others)
     return tuple(
         Refusal(
             Code.FILE_NAME,

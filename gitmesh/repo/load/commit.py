@@ -6,8 +6,9 @@ Each file is parsed and validated separately, then cross-references are checked.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, TypeVar
 
 from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
@@ -83,6 +84,8 @@ from gitmesh.repo.yaml import document
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 
+_T = TypeVar("_T")
+
 
 def load(
     files: Mapping[str, bytes], cache: Cache | None = None, unread: Iterable[Refusal] = ()
@@ -91,7 +94,7 @@ def load(
 
     Refused definitions are omitted and listed in `Mesh.broken`. A refused assignment remains as a stub, so
     its seats do not appear free. Files left `unread` because of their name, type or size are treated likewise
-    and are not reported as missing.
+    and are not reported as missing. A later call with the same `cache` loads only the files that differ.
     """
     loading = _CommitLoader(files, cache or Cache(), unread)
     mesh = loading.mesh()
@@ -123,6 +126,19 @@ class _CommitLoader:
 
     def read(self, kind: str, file: str) -> tuple[Json, bool]:
         """Return (value, whether it matches the schema) and record refusals. An empty file is {}."""
+        return self._load_once(file, lambda: self._parse(kind, file))
+
+    def _load_once(self, file: str, build: Callable[[], _T]) -> _T:
+        """Return `build()`, which must depend only on `file`. Reuse its result unless it added a refusal."""
+        key, refused = (file, self.files[file]), len(self.refusals)
+        result: _T | None = self.cache.loaded.get(key)
+        if result is None:
+            result = build()
+            if len(self.refusals) == refused:
+                self.cache.loaded[key] = result
+        return result
+
+    def _parse(self, kind: str, file: str) -> tuple[Json, bool]:
         blob = self.files[file]
         known, value = self.cache.find(kind, blob)
         if known:
@@ -367,11 +383,8 @@ class _CommitLoader:
     def _load_nodes(self) -> dict[str, Node]:
         nodes = {}
         for name, file in self.paths.nodes.items():
-            value, is_valid = self.read("node", file)
-            violations = list(check_node(name, file, value)) if is_valid else []
-            self.refusals += violations
-            if is_valid and not violations:
-                nodes[name] = read_node(name, file, value)
+            if node := self._load_once(file, partial(self._load_node, name, file)):
+                nodes[name] = node
             else:
                 self.broken.add(f"nodes/{name}")
         self.refusals += check_addresses_differ(nodes.values())
@@ -380,7 +393,19 @@ class _CommitLoader:
         self.refusals += check_earlier_names(nodes)
         return nodes
 
+    def _load_node(self, name: str, file: str) -> Node | None:
+        value, is_valid = self._parse("node", file)
+        violations = list(check_node(name, file, value)) if is_valid else []
+        self.refusals += violations
+        return read_node(name, file, value) if is_valid and not violations else None
+
     # --- assignments ---
+
+    def _load_assignment(self, module: str, node: str, file: str) -> Assignment:
+        value, is_valid = self._parse("assignment", file)
+        if not is_valid:
+            self.broken.add(f"{module}@{node}")
+        return read_assignment(module, node, file, value if is_valid else _salvage_holds(value))
 
     def _load_assignments(
         self, modules: Mapping[str, Module], nodes: Mapping[str, Node]
@@ -389,16 +414,14 @@ class _CommitLoader:
         assignments: dict[str, Assignment] = {}
         unknown: dict[tuple[Code, str], list[Assignment]] = {}
         for module, node, file in self.paths.assignments:
-            value, is_valid = self.read("assignment", file)
-            assignment = read_assignment(module, node, file, value if is_valid else _salvage_holds(value))
+            assignment = self._load_once(file, partial(self._load_assignment, module, node, file))
             assignments[assignment.id] = assignment
-            if not is_valid:
-                self.broken.add(assignment.id)
             if node not in nodes and f"nodes/{node}" not in self.broken:
                 unknown.setdefault((Code.NODE_UNKNOWN, node), []).append(assignment)
             if module not in modules and f"modules/{module}" not in self.broken:
                 unknown.setdefault((Code.MODULE_UNKNOWN, module), []).append(assignment)
-            self._check_sources(assignment, nodes)
+            if assignment.from_:
+                self._check_sources(assignment, nodes)
         for file, id_ in self.unread.items():
             if id_ is not None and "@" in id_:
                 module, node = id_.split("@")

@@ -51,7 +51,7 @@ def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[R
     """Yield refusals for a node's invalid addresses, endpoint, root path, pause date or port range."""
     for key in ("address", "public"):
         if key in settings and not any(
-            FORMATS[each][1](settings[key]) for each in ("ipv4", "ipv6", "hostname")
+            FORMATS[each][1](settings[key]) for each in ("hostname", "ipv4", "ipv6")
         ):
             message = (
                 INVALID_CHARACTER_HINT

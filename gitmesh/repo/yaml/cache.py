@@ -11,14 +11,15 @@ A missing, corrupt or stale file is ignored, as is another user's. The last conc
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
+
+from msgspec import DecodeError, json
 
 from gitmesh import __version__, fsops
 from gitmesh.assets import asset
@@ -36,13 +37,15 @@ _LIBRARIES = ("jsonschema_rs", "ruamel.yaml", "ryaml")
 
 
 class Cache:
-    """One repository's parsed values by file kind and content. Disabled if `path` is None."""
+    """One repository's parsed values by file kind and content. Not stored if `path` is None."""
 
     def __init__(self, path: Path | None = None) -> None:
         self.path = path
         self._kept: dict[str, str] = {} if path is None else _load_entries(path)
         self._used: dict[str, str] = {}
         self._new = 0
+        self.loaded: dict[tuple[str, bytes], Any] = {}
+        """The loader's results by (file, content), so that a process loads each file only once."""
 
     @classmethod
     def of(cls, repo: Path, environment: Mapping[str, str] = os.environ) -> Self:
@@ -61,8 +64,8 @@ class Cache:
         if text is None:
             return False, None
         try:
-            value = json.loads(text)
-        except ValueError:
+            value = json.decode(text)
+        except DecodeError:
             return False, None
         self._used[key] = text
         return True, value
@@ -70,7 +73,7 @@ class Cache:
     def add(self, kind: str, blob: bytes, value: Json) -> None:
         """Cache the value of a file that passed validation."""
         if self.path is not None:
-            self._used[_cache_key(kind, blob)] = json.dumps(value, separators=(",", ":"))
+            self._used[_cache_key(kind, blob)] = json.encode(value).decode()
             self._new += 1
 
     def keep(self) -> None:
@@ -94,6 +97,7 @@ def _cache_directory(environment: Mapping[str, str]) -> Path | None:
     return Path(home) / ".cache" / "gitmesh" if home.startswith("/") else None
 
 
+@lru_cache(maxsize=1)  # `add` follows a `find` of the same file
 def _cache_key(kind: str, blob: bytes) -> str:
     return f"{kind} {hashlib.sha256(blob).hexdigest()}"
 
@@ -123,7 +127,7 @@ def _load_entries(path: Path) -> dict[str, str]:
         head, _, body = fsops.read_private(path, LIMIT).partition(b"\n")
         if head + b"\n" != _checksum_header(body):
             return {}
-        return dict(line.split("\t", 1) for line in body.decode("ascii").splitlines())
+        return dict(line.split("\t", 1) for line in body.decode().split("\n")[:-1])
     except (OSError, ValueError):
         return {}
 
@@ -134,7 +138,7 @@ def _serialise_entries(kept: Mapping[str, str], used: Mapping[str, str]) -> byte
     room = LIMIT - len(_checksum_header(b""))
     unused = {key: text for key, text in kept.items() if key not in used}
     for key, text in reversed([*unused.items(), *used.items()]):
-        line = f"{key}\t{text}\n".encode("ascii")
+        line = f"{key}\t{text}\n".encode()
         room -= len(line)
         if room < 0:
             break
