@@ -27,6 +27,9 @@ DEFAULT_HEALTH_TIMEOUT = 120
 SETTLE_SECONDS = 10
 """The uptime after which a container without a health check counts as healthy."""
 
+CRASH_LOOP_RESTARTS = 3
+"""The number of restarts after which a change fails before its timeout."""
+
 
 class HealthState(StrEnum):
     """The result of one health check. `none` means that nothing is running that could fail."""
@@ -148,6 +151,13 @@ class HealthSample(Struct, frozen=True):
     container: str
     health: Health
     within: int
+    restarts: tuple[int, ...] = ()
+    """The Unix times of the latest restarts. They are read only for a change that can be rolled back."""
+
+    def keeps_exiting(self, since: int) -> bool:
+        """Return whether the container is down and has been restarted repeatedly after `since`."""
+        is_down = self.health.reason in (Reason.CONTAINER_ENDED, Reason.START_FAILED)
+        return is_down and sum(each > since for each in self.restarts) >= CRASH_LOOP_RESTARTS
 
 
 def assess_health(
@@ -166,11 +176,23 @@ def assess_health(
     if last is not None and last.state is AssignmentHealth.FAILED:
         return last
     since = last.since if last is not None and last.state is AssignmentHealth.STARTING else now
-    late = [each for each in unhealthy if now - since >= each.within]
+    late = [each for each in unhealthy if now - since >= each.within or each.keeps_exiting(since)]
     if not late:
         return HealthWatch(digest, AssignmentHealth.STARTING, since)
     why = "; ".join(f"container {each.container}: {each.health.why or each.health.state}" for each in late)
     return HealthWatch(digest, AssignmentHealth.FAILED, now, why)
+
+
+def awaits_sibling(samples: Iterable[HealthSample], now: int) -> bool:
+    """Return whether a container exits while another, such as its database, is starting normally.
+
+    The wait is bounded, because a container is no longer `starting` after its timeout.
+    """
+    unhealthy = [each for each in samples if not each.health.works]
+    return any(each.health.reason is Reason.CONTAINER_ENDED for each in unhealthy) and any(
+        each.health.reason is Reason.STARTING and all(now - at > each.within for at in each.restarts)
+        for each in unhealthy
+    )
 
 
 def rollback_obstacle(ran: AssignmentSpec, failed: AssignmentSpec) -> str | None:

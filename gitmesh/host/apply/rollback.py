@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
+from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.health import (
     AssignmentHealth,
     Health,
@@ -21,6 +22,7 @@ from gitmesh.core.model.health import (
     HealthState,
     HealthWatch,
     assess_health,
+    awaits_sibling,
     health_timeout,
     rollback_obstacle,
 )
@@ -95,11 +97,13 @@ def apply_or_roll_back(
     on_hold: Collection[str] = (),
     paused: Mapping[str, str] | None = None,
     clock: Callable[[], int] | None = None,
+    reaches_providers: Callable[[AssignmentSpec], bool] = lambda _: True,
 ) -> ApplySummary:
     """Apply `newest` from the named `bundle`, check health, and immediately roll back failures.
 
     Assignments `on_hold` keep their previous version, and `paused` ones (id to reason) are left unchanged.
     `now` is the start of the pull; health checks use `clock`, because fetching images can take an hour.
+    A change is not judged while a provider is unhealthy here, or `reaches_providers` returns False.
     Raises the same errors as `apply`.
     """
     state = StateStore(root)
@@ -122,7 +126,19 @@ def apply_or_roll_back(
                 outcomes[done.assignment] = done
         samples = _sample_health(runtime, chosen.runs, outcomes)
         seen = now if clock is None else clock()
-        before, histories = histories, _update_histories(chosen, samples, histories, seen, bundle)
+        down = {id_ for id_, some in samples.items() if not all(each.health.works for each in some)}
+        excused = {}
+        for id_ in down & histories.keys():
+            running = chosen.runs[id_]
+            if _can_roll_back(running, histories[id_], earlier, bundle):
+                samples[id_] = [_with_restarts(runtime, running, each) for each in samples[id_]]
+                if (
+                    down.intersection(running.spec.needs) - {id_}
+                    or awaits_sibling(samples[id_], seen)
+                    or not reaches_providers(running.spec)
+                ):
+                    excused[id_] = _suspend_health_watch(histories[id_], seen)
+        before, histories = histories, _update_histories(chosen, samples, histories, seen, bundle) | excused
         state.save_run_histories(histories)
         for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
             if histories[id_].stands.state is AssignmentHealth.WORKS and not _is_start_blocked(samples[id_]):
@@ -214,6 +230,12 @@ def _restart_health_watch(history: RunHistory, now: int) -> RunHistory:
     return replace(history, stands=HealthWatch("", AssignmentHealth.STARTING, now), bad=bad)
 
 
+def _suspend_health_watch(history: RunHistory, now: int) -> RunHistory:
+    """Return the history with a watch whose timeout and restart count begin only at the next sample."""
+    since = history.stands.since if history.stands.state is AssignmentHealth.STARTING else now
+    return replace(history, stands=HealthWatch("", AssignmentHealth.STARTING, since))
+
+
 def forget_failures(state: StateStore, now: int) -> None:
     """Clear recorded failures, so that failed declarations are tried again."""
     histories = {
@@ -302,7 +324,20 @@ def _no_rollback_reason(
     return rollback_obstacle(previous.spec, new.spec) or ""
 
 
+def _can_roll_back(
+    running: FilledAssignment, history: RunHistory, earlier: EarlierLookup, bundle: str
+) -> bool:
+    previous = None if history.worked in ("", bundle) else earlier(history.worked, running.id)
+    return not _no_rollback_reason(previous, running, history, bundle)
+
+
 # --- Checking health ---
+
+
+def _with_restarts(runtime: Runtime, filled: FilledAssignment, sample: HealthSample) -> HealthSample:
+    with suppress(ContainerError):  # the timeout still applies
+        return replace(sample, restarts=runtime.restart_times(filled, sample.container))
+    return sample
 
 
 def _update_histories(

@@ -62,6 +62,12 @@ def check_surroundings(
     return Surroundings(probes, disks, (*found, *silent), peers)
 
 
+def reaches_providers(declaration: Declaration, spec: AssignmentSpec) -> bool:
+    """Return whether every provider that `spec` signs in to accepts connections."""
+    ports = (at for other, at in _dependency_addresses(declaration, spec) if other in spec.needs)
+    return all(each.is_listening for each in probe_ports(ports).values())
+
+
 def _one_folder_per_disk(root: RootDir, folders: Iterable[str]) -> Iterable[str]:
     disks = {(root.path / each.lstrip("/")).stat().st_dev: each for each in reversed(list(folders))}
     return sorted(disks.values())
@@ -78,7 +84,7 @@ def _dependency_addresses(declaration: Declaration, spec: AssignmentSpec) -> Ite
     """
     for check in spec.checks.values():
         host, port = check.fields.get("host"), _parse_port(check.fields.get("port"))
-        provider = declaration.secrets[check.secret].by
+        provider = declaration.secrets[check.secret].by if check.secret in declaration.secrets else None
         if provider and port and isinstance(host, str) and host in declaration.hosts:
             yield provider, (declaration.hosts[host], port)
     for provision in spec.provides.values():

@@ -152,6 +152,9 @@ class Runtime(Protocol):
         container.
         """
 
+    def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
+        """Return the Unix times of the container's latest restarts after it exited."""
+
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job whose last run failed, by job name."""
 

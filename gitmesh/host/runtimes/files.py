@@ -153,6 +153,10 @@ class FilesRuntime:
         """Return the health of a container without a check: nothing runs that could fail."""
         return NO_HEALTH_CHECK
 
+    def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
+        """Return no restarts: no container runs."""
+        return ()
+
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return no failures: no job runs."""
         return {}

@@ -11,7 +11,7 @@ from typing import Any
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.frozen_text import is_guard_refusal
-from gitmesh.core.model.health import Health, HealthState
+from gitmesh.core.model.health import CRASH_LOOP_RESTARTS, Health, HealthState
 from gitmesh.host.node.programs import ERROR, run
 
 JournalEntry = Mapping[str, Any]
@@ -24,6 +24,7 @@ _STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
 _SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
 _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
+_RESTARTED = "5eb03494b6584870a536b337290809b3"
 _FINISHED = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
@@ -44,6 +45,16 @@ def last_run_seconds(unit: str) -> int | None:
         return None
     end = next(each for each in last if _systemd_message_id(each) in _FINISHED)
     return (int(end["__MONOTONIC_TIMESTAMP"]) - int(last[0]["__MONOTONIC_TIMESTAMP"])) // 1_000_000
+
+
+def restart_times(unit: str) -> tuple[int, ...]:
+    """Return the Unix times of the unit's latest automatic restarts. Raises `ContainerError`.
+
+    systemd's own counter may include the restarts of an earlier configuration.
+    """
+    options = ("--quiet", "--boot", f"--lines={CRASH_LOOP_RESTARTS}", "--output=json")
+    output = run("journalctl", *options, "_PID=1", f"UNIT={unit}", f"MESSAGE_ID={_RESTARTED}").stdout
+    return tuple(int(each["__REALTIME_TIMESTAMP"]) // 1_000_000 for each in _parse_entries(output))
 
 
 def last_lines(unit: str) -> tuple[str, ...]:

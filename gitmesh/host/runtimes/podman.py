@@ -66,11 +66,16 @@ from gitmesh.host.runtimes.init_job_runner import JobPendingError, job_running_m
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result
 from gitmesh.host.runtimes.job_units import job_files
-from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds
+from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds, restart_times
 from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
 from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeTarget
-from gitmesh.host.runtimes.port_forwarding import blocked_ports, firewall_drops, forwarded_ports
+from gitmesh.host.runtimes.port_forwarding import (
+    blocked_ports,
+    firewall_drops,
+    forwarded_ports,
+    reset_stranded_connections,
+)
 from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.units import (
     BOOT_DROP_INS,
@@ -354,7 +359,7 @@ class PodmanRuntime:
         for job in init_jobs_before(filled, container):
             self._run_init_job(filled, job, allow_pending=False)
         self._wait_for_dependencies(filled, filled.containers[container])
-        self._start_or_restart("start", self._owner.service(filled.id, container))
+        self._start_or_restart("start", filled, container)
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Wait for any start in progress, then restart the service, which reruns its init jobs."""
@@ -363,9 +368,10 @@ class PodmanRuntime:
         for job in init_jobs_before(filled, container):
             self._wait_for_dependencies(filled, filled.jobs[job].container)
         await_start(unit)
-        self._start_or_restart("restart", unit)
+        self._start_or_restart("restart", filled, container)
 
-    def _start_or_restart(self, verb: str, unit: str) -> None:
+    def _start_or_restart(self, verb: str, filled: FilledAssignment, container: str) -> None:
+        unit, spec = self._owner.service(filled.id, container), filled.containers[container].spec
         self._clear_cache()
         try:
             systemctl(verb, unit)
@@ -373,6 +379,7 @@ class PodmanRuntime:
             last = last_run(unit)
             raise ContainerError(last.why, last.reason) from None
         manual_changes.record_start(self._root, unit)
+        reset_stranded_connections(forwarded_ports(spec, self._declaration.address))
 
     def _run_init_job(self, filled: FilledAssignment, job: str, *, allow_pending: bool) -> bool:
         """Run an init job once per pull, and return False on success or raise `ContainerError`.
@@ -566,6 +573,10 @@ class PodmanRuntime:
             why = "the health check is failing" if instance.tried == HealthState.UNHEALTHY else ""
             return Health(HealthState(instance.tried), why)
         return health_from_uptime(uptime, restarts, health_timeout(spec))
+
+    def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
+        """Return the times of the latest automatic restarts from the journal."""
+        return restart_times(self._owner.service(filled.id, container))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job by name. A failed init job also fails the start."""

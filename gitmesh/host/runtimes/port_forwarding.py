@@ -6,12 +6,14 @@ unreachable.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.host.node.firewall import Traffic, blocking_rules
 from gitmesh.host.node.port_probe import Address, Reply, probe_ports
+from gitmesh.host.node.programs import ContainerError, run
 
 
 def forwarded_ports(spec: ContainerSpec, node: str) -> dict[Address, int]:
@@ -42,6 +44,17 @@ def blocked_ports(
     again = probe_ports(at for at in doubtful if inside[container, ports[at]].is_listening)
     lost = [at for at, reply in again.items() if not reply.is_listening]
     return sorted([*lost, *(at for at, reply in replies.items() if reply is Reply.LOCAL)])
+
+
+def reset_stranded_connections(ports: Iterable[Address]) -> None:
+    """Reset the connections that reached podman's own listener on forwarded `ports`, so that clients retry.
+
+    podman 5 reserves a port before it adds the forwarding rules, and never reads a connection made in
+    between. A forwarded connection ends in the container's namespace and is not affected.
+    """
+    for address, port in ports:
+        with suppress(ContainerError):  # the container runs even if `ss` is missing
+            run("ss", "--kill", "--tcp", "--numeric", "state", "established", "src", f"[{address}]:{port}")
 
 
 def firewall_drops(node: str, public: Sequence[str]) -> Iterator[Condition]:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import select
+import shutil
 import socket
 import struct
 from collections.abc import Iterator
@@ -13,9 +16,11 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.host.adapters import edge
+from gitmesh.host.runtimes.port_forwarding import reset_stranded_connections
 from tests.host.adapters.test_edge import admin_request
 from tests.host.server_benches import EdgeBench
 from tests.host.servers import ADDRESS, caddy_in, free_port, newer_caddy_in
+from tests.real import require
 
 pytestmark = pytest.mark.real
 
@@ -125,3 +130,14 @@ def test_older_route_gains_a_bounded_hold(site: Site, monkeypatch: pytest.Monkey
     status = site.send("GET")
     assert not wait([status], 0.3).done
     assert status.result() == 502
+
+
+def test_request_stranded_at_a_reserved_port_is_sent_again(site: Site) -> None:
+    require(shutil.which("ss") and os.geteuid() == 0, "resetting connections needs root and ss (iproute2)")
+    with site.listen() as listener:
+        status = site.send("GET")
+        assert select.select([listener], [], [], 10)[0]
+        reset_stranded_connections([(ADDRESS, site.port)])
+        with listener.accept()[0], listener.accept()[0] as second:
+            respond(second)
+            assert status.result() == 200

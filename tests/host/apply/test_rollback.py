@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, JobSpec
-from gitmesh.core.model.health import AssignmentHealth, Health, HealthState
+from gitmesh.core.model.health import AssignmentHealth, Health, HealthSample, HealthState, awaits_sibling
 from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back, forget_failures
 from gitmesh.host.data.provider_moves import stop_moving_consumers
 from gitmesh.host.fill.holes import Values, fill
@@ -33,6 +33,8 @@ class HealthRuntime(FakeRuntime):
     """A runtime whose containers are unhealthy if they are missing or their command is in `ill`."""
 
     ill: frozenset[tuple[str, ...]] = frozenset()
+    symptom = BAD
+    restarts: tuple[int, ...] = ()
     jobs: Mapping[str, str] = {}
     """The app's failed jobs, with the reason."""
 
@@ -43,7 +45,10 @@ class HealthRuntime(FakeRuntime):
         works = filled.containers[container].command not in self.ill
         if container not in self.running.get(filled.id, {}):
             return Health(HealthState.UNHEALTHY, "it is not there")
-        return Health(HealthState.HEALTHY) if works else BAD
+        return Health(HealthState.HEALTHY) if works else self.symptom
+
+    def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
+        return self.restarts
 
 
 class RollbackNode(Node):
@@ -62,6 +67,7 @@ class RollbackNode(Node):
         values: Values = VALUES,
         held: tuple[str, ...] = (),
         took: int = 0,
+        reachable: bool = True,
     ) -> ApplySummary:
         self.declared[f"{seq}-x"] = declaration
 
@@ -71,7 +77,15 @@ class RollbackNode(Node):
         filled = stop_moving_consumers(declaration, values, fill(declaration, values))
         name, clock = f"{seq}-x", lambda: now + took
         return apply_or_roll_back(
-            self.root, self.runtime, filled, earlier, now=now, bundle=name, on_hold=held, clock=clock
+            self.root,
+            self.runtime,
+            filled,
+            earlier,
+            now=now,
+            bundle=name,
+            on_hold=held,
+            clock=clock,
+            reaches_providers=lambda _: reachable,
         )
 
     def bundle(self) -> str:
@@ -361,3 +375,46 @@ def test_failed_image_change_asks_for_manual_rollback(node: RollbackNode) -> Non
         assert remark.startswith("app@athens: ") and "git revert" in remark
     node.runtime.broken.clear()
     assert not node.settle(4, FIRST, 300).remarks
+
+
+EXITED = Health(HealthState.UNHEALTHY, "exited with status 1", Reason.CONTAINER_ENDED)
+
+
+def deploy_crashing(node: RollbackNode, declaration: Declaration) -> None:
+    node.settle(1, FIRST, 0)
+    mark_unhealthy(node, declaration)
+    node.runtime.symptom = EXITED
+    node.settle(2, declaration, 100)
+    node.runtime.restarts = (105, 110, 115)
+
+
+def test_crash_loop_is_rolled_back_before_its_timeout(node: RollbackNode) -> None:
+    deploy_crashing(node, SECOND)
+    node.runtime.restarts = (95, 105, 110)
+    assert not node.settle(2, SECOND, 111).failing, "the first restart preceded the change"
+    node.runtime.restarts = (105, 110, 115)
+    assert node.settle(2, SECOND, 116).failing[0].rolled_back and node.bundle() == "1-x"
+
+
+def test_crash_loop_keeps_the_rollback_exceptions(node: RollbackNode) -> None:
+    never = with_container(SECOND, "app@athens", "web", plain={"rollback": "never"})
+    deploy_crashing(node, never)
+    assert not node.settle(2, never, 116).failing
+    assert not node.settle(2, never, 160).failing[0].rolled_back and node.bundle() == "2-x"
+
+
+def test_change_is_not_blamed_while_a_provider_is_down(node: RollbackNode) -> None:
+    deploy_crashing(node, SECOND)
+    for now in (116, 900):
+        assert not node.settle(2, SECOND, now, reachable=False).failing
+    node.runtime.restarts = (945, 950, 955)
+    assert not node.settle(2, SECOND, 960).failing, "the provider may have returned a second ago"
+    node.runtime.restarts = (965, 970, 975)
+    assert node.settle(2, SECOND, 976).failing[0].rolled_back
+
+
+def test_only_a_sibling_that_starts_normally_excuses_exits() -> None:
+    web, starting = HealthSample("web", EXITED, 60), Health(HealthState.STARTING)
+    assert awaits_sibling([web, HealthSample("db", starting, 60)], 100)
+    assert not awaits_sibling([web, HealthSample("db", starting, 60, (80,))], 100)
+    assert not awaits_sibling([web, HealthSample("db", Health(HealthState.HEALTHY), 60)], 100)

@@ -19,6 +19,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
+from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.trust.documents import ApplyFailure
@@ -53,6 +54,9 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
         on_hold=held_assignments(bundle.verified.deploy.rollout, bundle.declaration),
         paused=paused,
         clock=clock,
+        reaches_providers=lambda spec: (
+            not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
+        ),
     )
     remarks += [
         *summary.remarks,
