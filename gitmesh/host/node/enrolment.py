@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Collection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from gitmesh import fsops
 from gitmesh.core.model.remotes import KeyRole
@@ -19,6 +20,8 @@ from gitmesh.trust.keys import InvalidKeyError
 GIT_KEY = GIT_KEYS[KeyRole.NODE]
 UNITS = "etc/systemd/system"
 SERVICE, TIMER = "gitmesh.service", "gitmesh.timer"
+START_PULL = f"systemctl reset-failed {SERVICE}; systemctl start {SERVICE}"
+"""A script that pulls now. Without the reset, systemd refuses a sixth start within ten seconds."""
 
 _SERVICE = """\
 [Unit]
@@ -75,6 +78,11 @@ def is_ssh(url: str) -> bool:
     if "://" in url:
         return url.startswith("ssh://")
     return ":" in url.partition("/")[0]
+
+
+def ssh_destination(url: str) -> str:
+    """Return the ssh destination of an ssh remote."""
+    return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 
 def ensure_git_key(root: Path, role: KeyRole = KeyRole.NODE) -> str:

@@ -6,10 +6,9 @@ Each ssh login adds nine lines to the host's journal. If the shared connection i
 from __future__ import annotations
 
 from contextlib import suppress
-from urllib.parse import urlsplit
 
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.enrolment import is_ssh
+from gitmesh.host.node.enrolment import is_ssh, ssh_destination
 from gitmesh.host.node.installation import SOCKETS, Installation
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.sandbox import BASE_SANDBOX
@@ -36,14 +35,10 @@ def keep_connected(root: RootDir, installation: Installation, now: int, *, git_f
             root.make_directory(SOCKETS, 0o700)
             root.write(_SINCE, b"")
             hosts = {
-                _ssh_destination(each) for each in (installation.origin, installation.mailbox) if is_ssh(each)
+                ssh_destination(each) for each in (installation.origin, installation.mailbox) if is_ssh(each)
             }
             for number, host in enumerate(sorted(hosts)):
                 _start_ssh_master(f"{_UNIT_PREFIX}{number}", host, installation)
-
-
-def _ssh_destination(url: str) -> str:
-    return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 
 def _start_ssh_master(unit: str, host: str, installation: Installation) -> None:

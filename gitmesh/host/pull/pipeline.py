@@ -20,6 +20,7 @@ from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.connection import keep_connected
+from gitmesh.host.pull.extra_pulls import follow_up_delay, schedule_extra_pulls
 from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import save_glance
 from gitmesh.host.pull.local_node import LocalNode
@@ -64,6 +65,8 @@ def pull(
         if start_workers(installed, now, retry=retry):
             changes, result = result.new, once(retry=False, take_over=())
             result.new[:0] = (*changes, "continued a data transfer")
+    if timed and has_systemd(installed.root):
+        schedule_extra_pulls(follow_up_delay(result.conditions, now))
     return result
 
 

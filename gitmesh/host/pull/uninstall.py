@@ -170,7 +170,9 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Calla
                 "gitmesh-image-*",
                 "gitmesh-git-*",
                 "gitmesh-transfer-*",
+                "gitmesh-follow-up-*",
             )
+            run("systemctl", "disable", SERVICE)  # removes the link for the pull at boot
             run(
                 "systemd-cat",
                 f"--identifier={LEAVE_JOURNAL_TAG}",

@@ -1,0 +1,46 @@
+"""Schedule the pulls that the timer does not start: one at boot, and follow-ups while a service waits.
+
+Both work with the unit files of every release, and neither happens while the timer is off.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.host.node.enrolment import SERVICE, START_PULL, TIMER, UNITS
+from gitmesh.host.node.programs import ContainerError, run
+from gitmesh.host.runtimes.units import description_lines
+
+_UNIT_PREFIX = "gitmesh-follow-up-"
+_MAX_DELAY_SECONDS = 30
+"""A longer delay gains little over the timer."""
+_SLOW_WAITS = (Reason.AWAITS_TAKE_OVER, Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING)
+"""Waits for an operator, for other nodes' trial period, or for a worker that starts its own pulls."""
+
+
+def follow_up_delay(conditions: Iterable[Condition], now: int) -> int | None:
+    """Return the seconds until the next pull, a quarter of the newest wait's age, or None for the timer."""
+    waits = (each for each in conditions if each.severity is Severity.WAITING)
+    delays = (max(1, (now - each.since) // 4) for each in waits if each.reason not in _SLOW_WAITS)
+    return min((each for each in delays if each <= _MAX_DELAY_SECONDS), default=None)
+
+
+def schedule_extra_pulls(delay: int | None) -> None:
+    """Ensure a pull at boot, and one `delay` seconds after this one. On errors, the timer still pulls."""
+    with suppress(ContainerError):
+        if not os.path.lexists(f"/{UNITS}/{TIMER}.wants/{SERVICE}"):
+            # OnBootSec would be postponed by the timer's random delay.
+            run("systemctl", "add-wants", TIMER, SERVICE)
+        if delay is None:
+            return
+        run("systemctl", "stop", f"{_UNIT_PREFIX}*")
+        properties = (*description_lines("the next pull"), ("After", SERVICE), ("LogLevelMax", "notice"))
+        script = f"sleep {delay}; systemctl --quiet is-active {TIMER} || exit 0; {START_PULL} --no-block"
+        run(
+            *("systemd-run", "--quiet", "--collect", "--no-block", f"--unit={_UNIT_PREFIX}{os.getpid()}"),
+            *(f"--property={key}={value}" for key, value in properties),
+            *("sh", "-c", script),
+        )
