@@ -14,7 +14,6 @@ from gitmesh import fsops
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import Route, route_to
 from gitmesh.app.nodes.await_service import await_service
-from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_to_involved_nodes
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.workspace.add_commit import AddCommit
 from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
@@ -166,8 +165,7 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
     id_, resolution = f"{request.name}@{node}", after.resolve()[0]
     site, again = Site.of(resolution, id_), f"gitmesh add {request.name} --node {node}"
     try:
-        with quick_pulls(routes_to_involved_nodes(resolution, id_, after.folder) if minutes else set()):
-            visit = await_service(after.folder, id_, site, minutes, listener.waiting)
+        visit = await_service(after, id_, site, minutes, listener.waiting)
     except KeyboardInterrupt:
         listener.wait_interrupted(again)
         raise

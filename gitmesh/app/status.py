@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
@@ -24,8 +25,15 @@ class StaleError(CommandError):
 
 def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
     """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
-    try:
+    with status_errors():
         return Overview.of(collect_status(repo, credentials))
+
+
+@contextmanager
+def status_errors() -> Iterator[None]:
+    """Convert the errors of `collect_status` into `CommandError`."""
+    try:
+        yield
     except RepoError as error:
         raise CommandError(error.message, error.command) from None
     except VerificationError as error:

@@ -51,6 +51,7 @@ COMMANDS = {
         "check": "gitmesh.cli.commands.check:check",
         "plan": "gitmesh.cli.commands.plan:plan",
         "approve": "gitmesh.cli.commands.approve:approve",
+        "sync": "gitmesh.cli.commands.sync:sync",
         "deploy": "gitmesh.cli.commands.deploy:deploy",
         "audit": "gitmesh.cli.commands.audit:audit",
     },
@@ -196,7 +197,7 @@ class Commands(click.Group):
 @click.command(
     cls=Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Example: gitmesh check && git push",
+    epilog="Example: gitmesh check && git push && gitmesh sync",
 )
 @click.version_option(__version__, "--version", prog_name="gitmesh", message="%(prog)s %(version)s")
 def cli() -> None:

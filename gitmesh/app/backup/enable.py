@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 from time import monotonic, sleep
 
@@ -12,9 +13,8 @@ from gitmesh.app.backup.storage import AskSecret, check_storage_url, find_host_k
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import route_to
 from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.quick_pulls import quick_pulls
+from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -104,7 +104,7 @@ def await_first_points(folder: Path, minutes: int, progress: Callable[[str], Non
     started, status = monotonic(), collect_status(folder)
     earlier = {each for node in status.nodes for each in node.conditions}
     shown = ""
-    with quick_pulls({route_to(each.node, folder) for each in status.nodes if each.approved}):
+    with closing(Waker(open_mesh(folder))) as waker:
         while awaited := _awaited(status):
             elapsed = monotonic() - started
             for each in (*status.conditions, *(each for node in status.nodes for each in node.conditions)):
@@ -124,6 +124,8 @@ def await_first_points(folder: Path, minutes: int, progress: Callable[[str], Non
                 )
             if awaited != shown:
                 progress(f"waiting for {(shown := awaited)}")
+            for name in (each.node for each in status.nodes if each.approved):
+                waker.wake(name)
             sleep(_POLL_SECONDS)
             status = collect_status(folder)
     return status

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -16,9 +17,8 @@ from gitmesh.app.forge_setup.history import History
 from gitmesh.app.forge_setup.mesh_files import COMMIT_TITLE, commit_changes, push_or_propose, setup_changes
 from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
 from gitmesh.app.forge_setup.ssh_access import is_same_repository, plan_user_key, read_public_key
-from gitmesh.app.nodes.access import route_to
 from gitmesh.app.nodes.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
-from gitmesh.app.nodes.quick_pulls import quick_pulls
+from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
@@ -142,11 +142,12 @@ class _Setup(Struct):
 
         progress = partial(fetch_progress, after, old)
         is_waiting = controller and self.options.wait_seconds and not self.options.dry_run
-        with quick_pulls(
-            {route_to(controller, folder)} if is_waiting and before.deployed_commit() else set()
-        ):
+        with closing(Waker(after)) as waker:
+            wake = partial(waker.wake, controller) if is_waiting and before.deployed_commit() else None
             # Until the controller has its own keys, freezing or protecting origin would stop all deploys.
-            *_, ready = self._poll(progress, lambda each: each.blockers(controller, is_moving=bool(old)))
+            *_, ready = self._poll(
+                progress, lambda each: each.blockers(controller, is_moving=bool(old)), wake
+            )
             blockers = {} if moved_to else ready.blockers(controller, is_moving=bool(old))
             if blockers and not self.options.dry_run:
                 self.result.waiting |= blockers
@@ -156,7 +157,7 @@ class _Setup(Struct):
             self._update_keys(after, ready.keys)
             keys_only = bool(controller) and not any((folder / each).exists() for each in _CI_CONTROLLERS)
             self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
-            self._await_nodes(after, ready, controller)
+            self._await_nodes(after, ready, controller, wake)
 
     def _check_mesh(self, source: str | None, old: str | None) -> tuple[Checkout, str]:
         """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""
@@ -252,12 +253,14 @@ class _Setup(Struct):
             self.on_progress(f"skipping the keys of {node} until {url} is merged or closed")
         self._apply(plan_deploy_keys(self.origin, self.mailbox, keys, skipped=skipped))
 
-    def _await_nodes(self, checkout: Checkout, last: NodeProgress, controller: str) -> None:
+    def _await_nodes(
+        self, checkout: Checkout, last: NodeProgress, controller: str, wake: Callable[[], None] | None
+    ) -> None:
         """Register keys as nodes report them, until all nodes have switched."""
         if self.options.dry_run:
             self.result.waiting |= last.pending
             return
-        for progress in self._poll(partial(fetch_progress, checkout, None), lambda each: each.pending):
+        for progress in self._poll(partial(fetch_progress, checkout, None), lambda each: each.pending, wake):
             if progress.keys != last.keys:
                 self._update_keys(checkout, progress.keys)
             last = progress
@@ -271,9 +274,12 @@ class _Setup(Struct):
             self.result.notes.append(f"retire the old host: gitmesh unassign {holder.replace('@', ' ')} --pr")
 
     def _poll(
-        self, fetch: Callable[[], NodeProgress], awaited: Callable[[NodeProgress], dict[str, str]]
+        self,
+        fetch: Callable[[], NodeProgress],
+        awaited: Callable[[NodeProgress], dict[str, str]],
+        wake: Callable[[], None] | None,
     ) -> Iterator[NodeProgress]:
-        """Yield the progress until nothing is `awaited` or the time is up."""
+        """Yield the progress until nothing is `awaited` or the time is up. Call `wake` between polls."""
         deadline, shown = time.monotonic() + self.options.wait_seconds, ""
         while True:
             yield (progress := fetch())
@@ -283,6 +289,8 @@ class _Setup(Struct):
             if names != shown:
                 self.on_progress(f"waiting for {'the deployment' if names == 'main' else names}")
             shown = names
+            if wake:
+                wake()
             time.sleep(_POLL_SECONDS)
 
     def _step(self, setting: str, description: str, apply: Callable[[], object]) -> None:

@@ -102,9 +102,14 @@ def route_to(node: str, repo: Path | None) -> Route:
     """
     from gitmesh.app.workspace.checkout import open_mesh
 
+    needs_clone = node != this_node(Path("/")) and (repo or in_a_clone())
+    return route_in(open_mesh(repo) if needs_clone else None, node)
+
+
+def route_in(checkout: Checkout | None, node: str) -> Route:
+    """Return the default SSH route to a node, using a clone that is already loaded."""
     if node == this_node(Path("/")):
         return Route(HERE)
-    checkout = open_mesh(repo) if repo or in_a_clone() else None
     if checkout is None or node not in checkout.mesh.nodes:
         return Route(node)
     target = checkout.mesh.nodes[node]

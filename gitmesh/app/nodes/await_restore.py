@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import closing
+from functools import cache
 from pathlib import Path
-from time import monotonic, sleep
+from time import monotonic
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_to_involved_nodes
+from gitmesh.app.nodes.sync_rounds import sync_rounds
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
-from gitmesh.repo.git.run import RemoteError
 from gitmesh.report.causes import Cause
 from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.status import APPLIED, MeshStatus
 
-_POLL_SECONDS = 5
 _PATIENCE_SECONDS = 150
 """How long a failure may last. Nodes report the lost data as a failure until all of them have pulled."""
 _UNRELATED = {*BACKUP_REASONS, Reason.AWAITS_CERTIFICATE}
@@ -27,29 +26,21 @@ def await_restore(
     folder: Path, ids: Collection[str], minutes: int, on_waiting: Callable[[str], None]
 ) -> bool:
     """Return True once main's assignments `ids` run, or False if main needs approval. Raises CommandError."""
-    resolution, deadline = open_mesh(folder).resolve()[0], monotonic() + 60 * minutes
-    shown, failing = set[str](), dict[tuple[str, Reason], float]()
-    with quick_pulls({route for id_ in ids for route in routes_to_involved_nodes(resolution, id_, folder)}):
-        while monotonic() < deadline:
-            try:
-                status = collect_status(folder)
-            except RemoteError as error:
-                lines = {error.message}
-            else:
-                if any(each.reason is Reason.AWAITS_APPROVAL for each in status.conditions):
-                    return False
-                if is_running(status, ids):
-                    return True
-                causes = _causes(status, {*ids, *map(node_of, ids)})
-                # An older report describes the loss that this deployment repairs.
-                behind = {each.node for each in status.nodes if not each.has_accepted(status.seq)}
-                causes = [each for each in causes if node_of(each.condition.subject) not in behind]
-                failing = _track_failures(causes, failing)
-                lines = set(map(describe_cause, causes))
-            for line in sorted(lines - shown):
-                on_waiting(line)
-            shown = lines
-            sleep(_POLL_SECONDS)
+    report, failing = cache(on_waiting), dict[tuple[str, Reason], float]()
+    with closing(sync_rounds(open_mesh(folder), ids, minutes, report)) as rounds:
+        for round_ in rounds:
+            status = round_.status
+            if round_.main_is(Reason.AWAITS_APPROVAL):
+                return False
+            if is_running(status, ids):
+                return True
+            causes = _causes(status, {*ids, *map(node_of, ids)})
+            # An older report describes the loss that this deployment repairs.
+            behind = {each.node for each in status.nodes if not each.has_accepted(status.seq)}
+            causes = [each for each in causes if node_of(each.condition.subject) not in behind]
+            failing = _track_failures(causes, failing)
+            for line in sorted(map(describe_cause, causes)):
+                report(line)
     raise CommandError(f"the restore is still in progress after {minutes} min", "gitmesh status --watch")
 
 

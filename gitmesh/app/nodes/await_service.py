@@ -1,55 +1,46 @@
-"""Wait until a pushed assignment is running, by polling the mesh status and the assignment's site."""
+"""Wait until a pushed assignment is running and its site responds."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Callable
+from contextlib import closing
+from functools import cache
 from pathlib import Path
-from time import monotonic, sleep
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import ssh_prefix_lookup
-from gitmesh.app.nodes.mesh_status import collect_status
 from gitmesh.app.nodes.site import Site, SiteProbe
+from gitmesh.app.nodes.sync_rounds import sync_rounds
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
-from gitmesh.repo.git.run import RemoteError
 from gitmesh.report.causes import Cause
 from gitmesh.report.overview import Overview, describe_cause, render
 from gitmesh.report.status import APPLIED, MeshStatus
 
-_POLL_SECONDS = 3
-
 
 def await_service(
-    folder: Path, id_: str, site: Site | None, minutes: int, on_waiting: Callable[[str], None]
+    checkout: Checkout, id_: str, site: Site | None, minutes: int, on_waiting: Callable[[str], None]
 ) -> SiteProbe | None:
     """Wait until the assignment runs and return its site probe, or None if it needs operator approval.
 
     `on_waiting` receives each new reason for waiting. Raises `CommandError` if the deployment fails or takes
     longer than `minutes`.
     """
-    deadline, reported = monotonic() + 60 * minutes, set[str]()
-    while True:
-        try:
-            status = collect_status(folder)
-        except RemoteError as error:
-            reasons = [error.message]
-        else:
-            if any(each.reason is Reason.AWAITS_APPROVAL for each in status.conditions):
+    report = cache(on_waiting)
+    with closing(sync_rounds(checkout, [id_], minutes, report)) as rounds:
+        for round_ in rounds:
+            if round_.main_is(Reason.AWAITS_APPROVAL):
                 return None
-            probe = _probe_if_running(status, id_, site)
+            probe = _probe_if_running(round_.status, id_, site)
             if probe is not None and not probe.problem:
                 return probe
-            reasons = [*([probe.problem] if probe else []), *_waiting_reasons(status, id_, site, folder)]
-            reasons = reasons or [f"{id_} is not running yet"]
-        for each in reasons:
-            if each not in reported:
-                on_waiting(each)
-        reported = set(reasons)
-        if monotonic() >= deadline:
-            raise _not_ready_error(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *reasons)))
-        sleep(_POLL_SECONDS)
+            reasons = _waiting_reasons(round_.status, id_, site, checkout.folder)
+            reasons = [*([probe.problem] if probe else []), *reasons] or [f"{id_} is not running yet"]
+            for each in reasons:
+                report(each)
+    raise _not_ready_error(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *reasons)))
 
 
 def _node_has_deployed_main(status: MeshStatus, id_: str) -> bool:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,10 +18,24 @@ from gitmesh.repo.git.run import Access
 if TYPE_CHECKING:
     from gitmesh.deploy.remote_state import Origin, RemoteState
 
+_SSH_OPTIONS = ContextVar[Mapping[str, tuple[str, ...]]]("ssh options by URL")
+
+
+@contextmanager
+def using_ssh_options(by_url: Mapping[str, tuple[str, ...]]) -> Iterator[None]:
+    """Add ssh options to every `operator_access` in the block."""
+    token = _SSH_OPTIONS.set(by_url)
+    try:
+        yield
+    finally:
+        _SSH_OPTIONS.reset(token)
+
 
 def operator_access(folder: Path, credentials: Path | None) -> Access:
     """Return git access that uses the `credentials` file and the credential helpers of `folder`."""
-    return Access(credentials=credentials and credentials.absolute(), helpers=folder)
+    return Access(
+        credentials=credentials and credentials.absolute(), helpers=folder, ssh_by_url=_SSH_OPTIONS.get({})
+    )
 
 
 def open_origin(

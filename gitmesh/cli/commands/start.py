@@ -11,10 +11,9 @@ from typing import Any
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.access import HERE, Route
+from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
-from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
@@ -84,8 +83,7 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
         click.echo(f"\n{first.node} is restored. Other nodes may be reported as failed for a few pulls.")
         click.echo("next, in a few minutes: gitmesh status")
         return
-    with quick_pulls(set() if dry_run else {Route(first.host)}):
-        _run_or_preview([wait_step(first)], dry_run)
+    _run_or_preview([wait_step(first)], dry_run)
     if not dry_run:
         _print_next_steps(first, copy)
 

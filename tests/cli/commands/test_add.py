@@ -18,8 +18,8 @@ import jsonschema
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.app.nodes import await_service
 from gitmesh.app.nodes.site import Site, first_login
+from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
@@ -91,15 +91,14 @@ def mesh(world: World, certificate: Path, monkeypatch: pytest.MonkeyPatch) -> Wo
     git(world.mesh, "commit", "-qm", "Follow the copy", "mesh.yaml")
     git(world.mesh, "push", "-q", "origin", "main")
     rounds = iter(range(4))
-    monkeypatch.setattr(
-        await_service, "sleep", lambda _: (next(rounds), world.deploy(), world.pull("delphi"))
-    )
+    monkeypatch.setattr(Waker, "wait", lambda *_: (next(rounds), world.deploy(), world.pull("delphi")))
     monkeypatch.setattr("time.time", lambda: float(world.now))
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     there = f'{sys.executable} -m gitmesh "$1" --root {world.root("delphi")}'
     programs = {
         "ssh": '[ "$1" = -G ] && exec echo hostname 192.0.2.1; '
-        'shift 5; echo "$@" >> "$0.log"; [ "$1" = delphi ] || exit 255; exec sh -c "$2"',
+        'until [ "$1" = -- ]; do shift; done; [ "$2" = delphi ] || exit 255; exec sh -c "$3"',
+        "systemctl": "true",
         "gitmesh": f'{there} "$2" "$3" "$4" "$5" "$6" | rev',
         "id": "echo 0",
     }
@@ -146,7 +145,6 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
     ]
     assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in output
     assert "waiting: main is" in output
-    assert (mesh.folder / "bin/ssh.log").read_text().count("systemctl start gitmesh.service") == 1
     assert (
         "  notes@delphi: new\n    opens port" in output
         and "make-secret" not in output
@@ -164,11 +162,11 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
 
 
 def test_resumes_after_interrupt_and_suggests_ssh_host(mesh: World) -> None:
-    def interrupt(_: float) -> None:
+    def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(await_service, "sleep", interrupt)
+        patch.setattr(Waker, "wait", interrupt)
         assert "to resume waiting: gitmesh add notes" in add(mesh, *ADD_NOTES, code=1).stderr
     commit = git(mesh.bare, "rev-parse", "main")
     parsed = add_json(mesh, "notes", "--on", "nowhere")
@@ -181,9 +179,7 @@ def test_resumes_after_interrupt_and_suggests_ssh_host(mesh: World) -> None:
 def test_failure_ends_wait_with_cause_and_rollback(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "is not ready after 0 min" in add(mesh, *ADD_NOTES, "--wait", "0", code=1).stderr
     files = iter(["assignments/sparta/nothing.yaml"])
-    monkeypatch.setattr(
-        await_service, "sleep", lambda _: (mesh.write(next(files), "{}\n"), mesh.commit_push())
-    )
+    monkeypatch.setattr(Waker, "wait", lambda *_: (mesh.write(next(files), "{}\n"), mesh.commit_push()))
     output = add(mesh, "notes", code=1).stderr
     assert (
         "cannot become ready" in output

@@ -1,0 +1,118 @@
+"""Drive a deployment: read the status, wake the nodes that it waits for, and repeat."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
+from contextlib import closing
+from time import monotonic
+
+from msgspec import Struct
+
+from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.nodes.waker import START_DEPLOY, Waker
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.local_git import clone_origin_url
+from gitmesh.app.workspace.origin import using_ssh_options
+from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
+from gitmesh.core.model.ids import node_of
+from gitmesh.host.node.enrolment import is_ssh, ssh_destination
+from gitmesh.repo.git.run import RemoteError
+from gitmesh.report.causes import Cause, subject_node
+from gitmesh.report.overview import Overview
+from gitmesh.report.status import MeshStatus
+
+_HOOK_SECONDS = 3
+"""The head start of a bare repository's hook, with which the controller's job would only race."""
+_MAX_PAUSE_SECONDS = 10
+_NEEDS_VAULT = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROTATING)
+_NEEDS_NO_PULL = (Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING, Reason.AWAITS_TAKE_OVER)
+
+
+class Round(Struct, frozen=True):
+    """One reading of the status. The reports of the `awaited` nodes may predate the requested work."""
+
+    status: MeshStatus
+    causes: list[Cause]
+    awaited: set[str]
+    unreachable: Mapping[str, str]
+
+    def main_is(self, reason: Reason) -> bool:
+        return any((each.subject, each.reason) == (MAIN, reason) for each in self.status.conditions)
+
+
+def sync_rounds(
+    checkout: Checkout, names: Collection[str], minutes: int, on_waiting: Callable[[str], None]
+) -> Generator[Round]:
+    """Yield at least one round, until `minutes` have passed. `names` limits it to nodes and services.
+
+    Raises the errors of `collect_status`. After the first round, an unreachable origin is retried.
+    """
+    began, affected, named = monotonic(), set[str](), set[str]()
+    remotes = filter(is_ssh, {clone_origin_url(checkout.folder) or "", checkout.mesh.mailbox})
+    with (
+        closing(Waker(checkout)) as waker,
+        using_ssh_options({url: waker.sharing_options(ssh_destination(url)) for url in remotes}),
+    ):
+        status, finished = collect_status(checkout.folder), dict(waker.finished)
+        while True:
+            elapsed, causes = monotonic() - began, _relevant_causes(status, names)
+            pause, unreachable = min(1 + elapsed / 20, _MAX_PAUSE_SECONDS), dict(waker.unreachable)
+            for node in sorted(unreachable.keys() - named):
+                on_waiting(f"{node} cannot be reached as root and is left to its timer: {unreachable[node]}")
+            named.update(unreachable)
+            controller, vault = node_of(status.controller), node_of(status.vault)
+            is_deployed = all(each.subject != MAIN for each in status.conditions)
+            tags: dict[str, object] = {controller: START_DEPLOY} if controller else {}
+            active = {each.node for each in status.nodes if each.approved}
+            if is_deployed:
+                affected.update([vault], *(_nodes_of(each, status, checkout) for each in causes))
+                affected.update(each.node for each in Overview(status, ()).about(names).status.nodes)
+                # A pull that began before the vault had run may have missed a new secret.
+                has_sealed = finished.get(vault) == (status.seq, True) or vault in unreachable
+                tags = {node: (status.seq, has_sealed or node == vault) for node in affected & active}
+            awaited = {node for node in tags if finished.get(node) != tags[node]} - named
+            yield Round(status, causes, awaited, unreachable)
+            if elapsed >= 60 * minutes:
+                return
+            waits = [each for each in causes if each.condition.severity is Severity.WAITING]
+            if is_deployed:
+                if controller and any(each.condition.reason is Reason.AWAITS_ROLLOUT for each in waits):
+                    waker.wake(controller, START_DEPLOY, finished.get(controller), _MAX_PAUSE_SECONDS)
+                due = awaited.union(*(_nodes_of(each, status, checkout) for each in waits)) & active
+                for node in sorted(due, key=lambda node: (node != vault, node)):
+                    waker.wake(node, tag=tags[node], every=pause)
+            elif controller and (checkout.mesh.forge or elapsed >= _HOOK_SECONDS):
+                waker.wake(controller, START_DEPLOY, START_DEPLOY, _MAX_PAUSE_SECONDS)
+            waker.wait(max(pause, 3) if waker.busy else pause)
+            try:
+                # In this order, the status includes the reports of all finished pulls.
+                finished, status = dict(waker.finished), collect_status(checkout.folder)
+            except RemoteError as error:
+                on_waiting(error.message)
+
+
+def _relevant_causes(status: MeshStatus, names: Collection[str]) -> list[Cause]:
+    """Return the causes that concern `names`, including providers that have not pulled, or all causes."""
+    overview = Overview.of(status)
+    causes = [each for each in overview.causes if each.condition.reason not in BACKUP_REASONS]
+    if not names:
+        return causes
+    own = overview.about(names)
+    ids = {id_ for node in own.status.nodes for id_ in node.assignments}
+    behind = {(node_of(use.provider), Reason.AWAITS_PULL, "") for use in status.uses if use.consumer in ids}
+    return [each for each in causes if each in own.causes or each.condition.key in behind]
+
+
+def _nodes_of(cause: Cause, status: MeshStatus, checkout: Checkout) -> Iterator[str]:
+    """Yield the nodes whose pull may resolve the cause."""
+    for each in (cause.condition, *cause.follow):
+        if each.reason not in _NEEDS_NO_PULL:
+            yield from map(subject_node, (each.subject, each.on))
+        if each.reason in _NEEDS_VAULT:
+            yield node_of(status.vault)
+        if each.reason is Reason.ROTATING:
+            yield from (
+                node for one in status.rotations if one.secret == each.subject for node in one.waits_on
+            )
+        if each.reason is Reason.NODE_UNREPORTED:  # the git host's pull gives a new node access
+            yield from (one.node for one in checkout.mesh.assignments.values() if "mesh-git" in one.holds)

@@ -1,0 +1,104 @@
+"""Start the pull or the controller's job on nodes now, over the operator's SSH login.
+
+Only the units that the timers start are started, so nodes fetch and verify everything as usual.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from collections.abc import Hashable
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
+from subprocess import DEVNULL, Popen
+from tempfile import TemporaryDirectory, TemporaryFile
+from threading import Event, Lock
+from time import monotonic
+
+from gitmesh.app.nodes.access import HERE, route_in, ssh_settings
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.controller_job import CONTROLLER_UNITS
+from gitmesh.host.node.enrolment import START_PULL
+from gitmesh.host.node.programs import last_line
+from gitmesh.repo.git.run import SSH_KEEPALIVE
+
+START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
+MAX_CONNECTIONS = 8
+"""The nodes that work at once. By default, a git or jump host drops logins beyond ten concurrent ones."""
+_AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"'
+_SSH_OPTIONS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10", *SSH_KEEPALIVE)
+
+
+class Waker:
+    """Runs scripts on nodes in the background. Closing it disconnects, and systemd finishes the work.
+
+    `finished` has the tag of each node's last completed script, and `unreachable` the error of each node on
+    which none can run.
+    """
+
+    def __init__(self, checkout: Checkout) -> None:
+        self.finished: dict[str, Hashable] = {}
+        self.unreachable: dict[str, str] = {}
+        self.busy: set[str] = set()
+        self._route = cache(partial(route_in, checkout))
+        self._started: dict[tuple[str, str, Hashable], float] = {}
+        self._children: dict[str, Popen[bytes]] = {}
+        self._pool = ThreadPoolExecutor(MAX_CONNECTIONS)
+        self._changed, self._lock, self._is_closed = Event(), Lock(), False
+        # The default directory on macOS is too long for a socket's path.
+        self._sockets = TemporaryDirectory(prefix="gitmesh-", dir="/tmp", ignore_cleanup_errors=True)
+
+    def wake(self, node: str, script: str = START_PULL, tag: Hashable = None, every: float = 3) -> None:
+        """Run `script` on the node, unless it is busy or began that `tag` in the last `every` seconds."""
+        is_due = monotonic() - self._started.get((node, script, tag), -every) >= every
+        if is_due and node not in self.busy and node not in self.unreachable:
+            self.busy.add(node)
+            self._started[node, script, tag] = monotonic()
+            self._pool.submit(self._run, node, script, tag)
+
+    def wait(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until a script ends."""
+        self._changed.wait(seconds)
+        self._changed.clear()
+
+    def sharing_options(self, host: str) -> tuple[str, ...]:
+        """Return ssh options that reuse one login to `host`, unless the user has configured that."""
+        if "controlpath" in ssh_settings(host):
+            return ()
+        path = f"{self._sockets.name}/{hashlib.sha256(host.encode()).hexdigest()[:16]}"
+        return "-o", "ControlMaster=auto", "-o", "ControlPersist=15", "-o", f"ControlPath={path}"
+
+    def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
+            for child in self._children.values():
+                child.terminate()
+        self._pool.shutdown(cancel_futures=True)
+        self._sockets.cleanup()
+
+    def _run(self, node: str, script: str, tag: Hashable) -> None:
+        try:
+            self._run_as_root(node, f"{script} || true")  # the node's report explains a failed unit
+            self.finished[node] = tag
+        except OSError as error:
+            self.unreachable[node] = str(error)
+        finally:
+            self.busy.discard(node)
+            self._changed.set()
+
+    def _run_as_root(self, node: str, script: str) -> None:
+        route, command = self._route(node), ["sh", "-c", _AS_ROOT, "sh", "sh", "-c", script]
+        if route.host != HERE:
+            command = [*route.ssh(*_SSH_OPTIONS, *self.sharing_options(route.host)), shlex.join(command)]
+        # A shared connection would keep a pipe open after the client is terminated.
+        with TemporaryFile("w+", errors="replace") as errors:
+            with self._lock:
+                if self._is_closed:
+                    return
+                # BatchMode does not apply to a jump host, but without a terminal it cannot prompt either.
+                child = self._children[node] = Popen(
+                    command, stdin=DEVNULL, stdout=DEVNULL, stderr=errors, start_new_session=True
+                )
+            if child.wait():
+                errors.seek(0)
+                raise ConnectionError(last_line(errors.read()) or f"exit code {child.returncode}")

@@ -1,0 +1,85 @@
+"""Deploy main now, and wait for the outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from enum import StrEnum
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.mesh_status import open_readable
+from gitmesh.app.nodes.sync_rounds import Round, sync_rounds
+from gitmesh.app.status import expiry_error, filter_status, status_errors
+from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.report.causes import fold_causes, subject_node
+from gitmesh.report.overview import Overview, describe_cause
+
+
+class Outcome(StrEnum):
+    """How a sync ended (schemas/synced.json)."""
+
+    HEALTHY = "healthy"
+    FAILED = "failed"
+    REFUSED = "refused"
+    AWAITS_APPROVAL = "awaits-approval"
+    INCOMPLETE = "incomplete"
+    TIMED_OUT = "timed-out"
+
+
+def sync_mesh(
+    repo: Path | None, names: Sequence[str], minutes: int, on_waiting: Callable[[str], None]
+) -> tuple[Outcome, Round]:
+    """Return the outcome and the last round. `on_waiting` may receive repeats. Raises `CommandError`."""
+    checkout = open_readable(repo)
+    _check_pushed(checkout.folder)
+    with status_errors(), closing(sync_rounds(checkout, names, minutes, on_waiting)) as rounds:
+        for round_ in rounds:
+            status = round_.status
+            if all(each.subject != MAIN for each in status.conditions):
+                filter_status(Overview(status, ()), names)  # a new service is unknown until it is deployed
+                if status.stale:
+                    raise expiry_error(status)
+            if outcome := outcome_of(round_):
+                return outcome, round_
+            if round_.main_is(Reason.AWAITS_DEPLOY) and not status.controller:
+                on_waiting("no node runs the controller, so CI or a git hook must deploy main")
+            for cause in fold_causes(round_.causes):
+                if cause.condition.severity is Severity.WAITING:
+                    on_waiting(describe_cause(cause) + f" (and {len(cause.alike)} more)" * bool(cause.alike))
+    return Outcome.TIMED_OUT, round_
+
+
+def outcome_of(round_: Round) -> Outcome | None:
+    """Return the outcome, or None while a reachable node can still make progress."""
+    if round_.main_is(Reason.MAIN_REFUSED):
+        return Outcome.REFUSED
+    if round_.main_is(Reason.AWAITS_APPROVAL):
+        return Outcome.AWAITS_APPROVAL
+    conditions = [each.condition for each in round_.causes]
+    waits = [
+        each
+        for each in conditions
+        if each.severity is Severity.WAITING and each.reason is not Reason.AWAITS_TAKE_OVER
+        if subject_node(each.subject) not in round_.unreachable
+    ]
+    if waits != conditions:
+        # Rollouts and rotations may never get past a node that is failed, paused or unreachable.
+        waits = [each for each in waits if each.reason not in (Reason.AWAITS_ROLLOUT, Reason.ROTATING)]
+    if waits or round_.awaited:
+        return None
+    if any(each.severity.needs_attention for each in conditions):
+        return Outcome.FAILED
+    return Outcome.INCOMPLETE if conditions else Outcome.HEALTHY
+
+
+def _check_pushed(folder: Path) -> None:
+    """Raise `CommandError` for unpushed commits on main, and warn about other work that origin lacks."""
+    if git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--"):
+        if git_output(folder, "branch", "--show-current") == MAIN:
+            raise CommandError("main has commits that are not pushed", "git push && gitmesh sync")
+        warn("warning: only origin's main is deployed, not the commits on this branch")
+    if has_uncommitted(folder):
+        warn("warning: this clone has uncommitted changes, which are not deployed")

@@ -1,0 +1,86 @@
+"""`gitmesh sync` with real git and directories as nodes, which act only when they are woken."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import jsonschema
+import pytest
+
+from gitmesh.app.nodes import sync_rounds
+from gitmesh.app.nodes.waker import START_DEPLOY, Waker
+from gitmesh.assets import asset
+from tests.cli.mesh_setup import gitmesh
+from tests.real import PROJECT
+from tests.world import World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+NOTES = f"""\
+module: notes
+requires:
+  key: {{module: secret}}
+containers:
+  notes:
+    image: docker.io/library/notes:1@sha256:{"a" * 64}
+    env: {{KEY_FILE: {{file: '${{key:value}}'}}}}
+"""
+
+
+@pytest.fixture
+def mesh(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
+    """Return a mesh with uncommitted services on athens and on sparta, which SSH cannot reach."""
+    for key in ("origin", "mailbox"):
+        world.edit("mesh.yaml", [key], world.origin)
+    world.write("modules/notes/module.yaml", NOTES)
+    for path in ("modules/gitmesh-controller/module.yaml", "assignments/delphi/gitmesh-controller.yaml"):
+        world.write(path, (PROJECT / "mesh-repo-template" / path).read_text())
+    world.commit_push()
+    world.deploy()
+    for node in ("athens", "sparta"):
+        world.write(f"assignments/{node}/notes.yaml", "{}\n")
+    rounds, woken = iter(range(8)), list[tuple[str, str, object]]()
+
+    def run_woken(waker: Waker, _: float) -> None:
+        next(rounds)
+        while woken:  # the vault, which is woken first, runs last
+            node, script, tag = woken.pop()
+            if node == "sparta":
+                waker.unreachable[node] = "No route to host"
+                continue
+            world.deploy() if script == START_DEPLOY else world.pull(node)
+            waker.finished[node] = tag
+
+    monkeypatch.setattr(
+        Waker, "wake", lambda _, node, script="", tag=None, every=0: woken.append((node, script, tag))
+    )
+    monkeypatch.setattr(Waker, "wait", run_woken)
+    monkeypatch.setattr(sync_rounds, "_HOOK_SECONDS", 0)
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    return world
+
+
+def sync(world: World, *names: str, code: int) -> Any:
+    done = gitmesh("sync", *names, "--repo", world.mesh, "--format", "json")
+    assert done.exit_code == code and done.stdout, (done.output, done.exception)
+    parsed = json.loads(done.stdout)
+    jsonschema.validate(parsed, json.loads((asset("schemas") / "synced.json").read_text()))
+    return parsed
+
+
+def test_unreachable_node_is_named_and_the_other_gets_its_secret(mesh: World) -> None:
+    mesh.commit_push()
+    parsed = sync(mesh, "notes", code=1)
+    assert (parsed["result"], list(parsed["unreachable"])) == ("incomplete", ["sparta"])
+    assert parsed["status"]["running"] == ["athens"]
+    assert sync(mesh, "notes@athens", code=0)["result"] == "healthy"
+    assert "notes" in sync(mesh, "ntoes", code=2)["error"]["message"]
+
+
+def test_unpushed_and_refused_commits_are_not_reported_as_deployed(mesh: World) -> None:
+    mesh.write("assignments/athens/nothing.yaml", "{}\n")
+    git(mesh.mesh, "commit", "--allow-empty", "-qm", "Not pushed")
+    assert sync(mesh, code=1)["error"]["command"] == "git push && gitmesh sync"
+    mesh.commit_push()
+    assert sync(mesh, code=3)["result"] == "refused"

@@ -1,0 +1,38 @@
+"""Waking nodes through a stand-in for ssh."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from gitmesh.app.nodes.waker import MAX_CONNECTIONS, Waker
+
+SSH = """\
+#!/bin/sh
+[ "$1" = -G ] && exit
+until [ "$1" = -- ]; do shift; done
+case $2 in
+    down) echo 'No route to host' >&2; exit 255 ;;
+    slow*) touch "$0.$$"; exec sleep 600 ;;
+esac
+"""
+
+
+def test_slow_nodes_are_bounded_and_disconnected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "ssh").write_text(SSH)
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with closing(Waker(Mock(mesh=Mock(nodes={})))) as waker:
+        for node in ("slow", "down", "up", *(f"slow{number}" for number in range(20))):
+            waker.wake(node, tag=7)
+        for _ in range(600):
+            if len(list(tmp_path.glob("ssh.*"))) < MAX_CONNECTIONS:
+                waker.wait(0.05)
+        assert (waker.finished, waker.unreachable) == ({"up": 7}, {"down": "No route to host"})
+    started = [each.suffix[1:] for each in tmp_path.glob("ssh.*")]
+    assert len(started) == MAX_CONNECTIONS
+    assert not any(Path("/proc", pid).exists() for pid in started)
