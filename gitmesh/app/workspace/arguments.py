@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.contract.values import check_value
+from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
+from gitmesh.core.resolve.setting_checks import setting_problem
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import PASTED
@@ -173,6 +176,8 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
     repeats a secret that was passed instead of its name (C10).
     """
     schema = _setting_schema(mesh, module, key)
+    if setting_key(module, key):
+        return validate_value(mesh, module, key, text)
     _check_handed_name(mesh, module, key, text)
     if text == "VALUE":
         raise UsageError(
@@ -197,7 +202,10 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
 def validate_value(mesh: Mesh, module: Module, key: str, value: Json) -> Json:
     """Return `value` if it is valid for the setting `key`. Raises UsageError otherwise."""
     _check_handed_name(mesh, module, key, value)
-    problem = check_value(_setting_schema(mesh, module, key), value)
+    if parsed := setting_key(module, key):
+        problem = setting_problem(module, Setting(parsed, value, module.at))
+    else:
+        problem = check_value(_setting_schema(mesh, module, key), value)
     if problem is not None:
         raise UsageError(f"invalid value for `{key}`: {problem}")
     return value
@@ -218,12 +226,19 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
     settable = value_schemas(mesh, module)
     if key in settable:
         return settable[key]
+    if setting_key(module, key):
+        return {}
     if key in module.requires and module.requires[key].contract == "secret":
         message = f"cannot set `{key}` of `{module.name}` because it is a secret that the vault generates"
         raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
     hint = did_you_mean(key, list(settable)) or f"; available: {_quote_names(settable) or 'none'}"
-    if key.isupper() and key.lower() not in settable:
-        hint += f"\nto change environment variables, edit {module.at.file}"
+    if re.match("[A-Z_]", key) and key.lower() not in settable:
+        hint += f"\nto set an environment variable, use the key env.{key.partition('=')[0]}"
+    elif {"env", "limits", *LIMITS}.intersection(key.split(".")):
+        hint = (
+            f"\nuse [CONTAINER.]env.NAME or [CONTAINER.]limits.{'|'.join(LIMITS)}; containers: "
+            f"{_quote_names(module.containers) or 'none'}"
+        )
     raise UsageError(f"`{module.name}` has no setting `{key}`{hint}")
 
 

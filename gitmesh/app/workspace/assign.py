@@ -195,7 +195,7 @@ def _check_public_names_unchanged(
     has = {key: value for key, value in mesh.assignments[id_].values.items() if value != defaults.get(key)}
     for key, text, value in values:
         name, _, ask = key.partition(".")
-        contract = mesh.contracts.get(module.requires[name].contract)
+        contract = mesh.contracts.get(module.requires[name].contract) if name in module.requires else None
         if contract is None or ask not in contract.unique or key not in has:
             continue
         if normalise_name(has[key]) != normalise_name(value):

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
 
 from gitmesh.app.errors import (
     CommandError,
@@ -29,6 +32,7 @@ from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
@@ -94,19 +98,38 @@ def set_assignment_value(
         draft.drop(["values", key])
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
-    return draft_edit(draft, id_)
+    return _without_unused_secrets(draft_edit(draft, id_), module, key)
 
 
-def set_shared_value(
-    checkout: Checkout, module: str, key: str, value: str | None, label: str | None
-) -> MeshEdit:
+def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdit:
+    """Extend an edit of `key` to remove the handed secrets that only its previous value referred to."""
+    before = edit.checkout
+    settings = (one for each in before.assignments_of(module.name) for one in settings_of(before.mesh, each))
+    names = {each.secret for each in settings if each.key.text == key and each.secret}
+    files = {**before.files, **edit.changes} if names else {}
+    unused = {
+        f"handed/{name}.yaml": None
+        for name in names & before.mesh.handed.keys()
+        # A name such as `gitea@athens.relay` is read without being mentioned.
+        if "@" not in name
+        if not any(
+            re.search(rb"\b%s(?![\w-])" % name.encode(), blob)
+            for path, blob in files.items()
+            if blob and not path.startswith("handed/")
+        )
+    }
+    return replace(edit, changes={**edit.changes, **unused})
+
+
+def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, label: str | None) -> MeshEdit:
     """Return the edit that sets a value for a label or the whole mesh. None removes the value (B5, G17)."""
     mesh = checkout.mesh
     definition = require_module(mesh, module)
     labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
     if label is not None and label not in labels:
         raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
-    if "." in key:
+    if "." in key and not setting_key(definition, key):
+        check_setting_key(mesh, definition, key)
         raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module}@NODE {key} VALUE")
     path = f"values/{module}.yaml"
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
@@ -126,7 +149,7 @@ def set_shared_value(
         if value is not None or without_empty_sections("values", read(path, draft.blob)[0])
         else None
     )
-    return MeshEdit(checkout, {path: blob}, touched)
+    return _without_unused_secrets(MeshEdit(checkout, {path: blob}, touched), definition, key)
 
 
 def pin_provider(

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
+from gitmesh.core.model.container_settings import configured_module, settings_of
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks_of, explain_requirements
@@ -78,7 +79,10 @@ def _parse_subject(
     module = mesh.modules.get(assigned.module)
     if module is None:
         raise CommandError(f"the module `{assigned.module}` cannot be read", "gitmesh check")
-    if requirement and requirement not in module.requires:
+    for each in settings_of(mesh, assigned):
+        if each.key.text == rest:
+            return assignment, each.requirement.name, None
+    if requirement and requirement not in configured_module(mesh, assigned).requires:
         hint = did_you_mean(requirement, list(module.requires))
         raise UsageError(
             f"`{assigned.module}` has no requirement `{requirement}`{hint}", f"gitmesh explain {assignment}"

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.composefile.common.words import ends_as_secret, is_reference, is_secret
 from gitmesh.core.definition.checker import module_refusal
+from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import is_handed
@@ -28,9 +29,12 @@ def plaintext_password_warnings(mesh: Mesh) -> tuple[Refusal, ...]:
         for key, value in values.items():
             if key in requires and is_handed(requires[key]):
                 continue
-            if any(_is_password(*each) for each in _named_scalars(key, value)):
+            setting = setting_key(mesh.modules[module], key) if module in mesh.modules else None
+            if setting and isinstance(value, dict):
+                continue
+            if any(_is_password(*each) for each in _named_scalars(setting.name if setting else key, value)):
                 place = replace(at.child(key), shown=False)
-                found.setdefault(place, _password_warning(module, node, key, place))
+                found.setdefault(place, _password_warning(module, node, key, place, setting is not None))
     return sort_refusals([*found.values(), *_environment_warnings(mesh)])
 
 
@@ -88,7 +92,7 @@ def _is_password(name: str, text: str) -> bool:
     return holds_password(text)
 
 
-def _password_warning(module: str, node: str | None, key: str, at: At) -> Refusal:
+def _password_warning(module: str, node: str | None, key: str, at: At, is_variable: bool) -> Refusal:
     return Refusal(
         Code.SECRET_EXPOSED,
         f"{module}@{node}.{key}" if node else f"{module}.{key}",
@@ -96,6 +100,11 @@ def _password_warning(module: str, node: str | None, key: str, at: At) -> Refusa
         at,
         answers=(
             Fix(
+                "if it is a password, supply it as a secret",
+                f"gitmesh set {module}@{node or 'NODE'} {key} --secret",
+            )
+            if is_variable
+            else Fix(
                 f"if it is a password, remove it, {AS_HANDED}, and supply it as a secret",
                 f"gitmesh hand {module}@{node or 'NODE'}.{key.partition('.')[0]}",
             ),

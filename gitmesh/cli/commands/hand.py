@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,10 +10,8 @@ from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.cli.pr_option import pr_option
-
-if TYPE_CHECKING:
-    from gitmesh.trust.secret import Secret
 
 
 @click.command(
@@ -67,27 +63,7 @@ def hand(
             )
         if file is not None and stdin:
             raise UsageError("--file and --stdin cannot be used together")
-        edit = hand_secret(open_to_edit(repo), name, lambda: _read_value(name, file, stdin, keep), new=new)
-        save_and_print(edit, form)
-
-
-def _read_value(name: str, file: Path | None, stdin: bool, keep: bool | None) -> Secret:
-    """Read the secret from `file`, a pipe or a hidden prompt. `keep=False` strips a trailing newline."""
-    from gitmesh.app.keys.hand import read_secret, read_secret_file, strip_newline
-    from gitmesh.trust.secret import Secret
-
-    if file is None and sys.stdin.isatty():
-        if stdin:
-            raise UsageError(
-                "--stdin cannot be used in a terminal, which would show the secret as you type",
-                f"gitmesh hand {name}",
-            )
-        return Secret(
-            click.prompt(
-                f"Value of {name}", hide_input=True, confirmation_prompt="Repeat the value", err=True
-            )
+        edit = hand_secret(
+            open_to_edit(repo), name, lambda: read_secret_input(name, file, stdin, keep), new=new
         )
-    value = read_secret(sys.stdin.buffer) if file is None else read_secret_file(file)
-    if keep is None and value.reveal().endswith(b"\n") and sys.stdin.isatty():
-        keep = click.confirm("The value ends in a newline. Keep the newline?", default=False, err=True)
-    return strip_newline(value) if keep is False else value
+        save_and_print(edit, form)

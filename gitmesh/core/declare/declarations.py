@@ -17,6 +17,7 @@ from gitmesh.core.data.orphans import moved_to
 from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AccountSpec,
     AccountsSpec,
@@ -249,7 +250,7 @@ def _consumers_by_provision(resolution: Resolution) -> dict[tuple[str, str], lis
 def _build_assignment_spec(
     resolution: Resolution, assignment: Assignment, clients: Mapping[tuple[str, str], list[Binding]]
 ) -> AssignmentSpec:
-    mesh, module = resolution.mesh, resolution.mesh.modules[assignment.module]
+    mesh, module = resolution.mesh, configured_module(resolution.mesh, assignment)
     builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
     containers = {name: builder.container(each) for name, each in module.containers.items()}
     jobs = {

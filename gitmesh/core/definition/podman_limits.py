@@ -14,7 +14,7 @@ from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.declaration import qualify_image
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.reference import with_placeholders
-from gitmesh.core.model.refusal import At, Code, Refusal
+from gitmesh.core.model.refusal import NOWHERE, At, Code, Refusal
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.model.wording import closest_match
 
@@ -103,6 +103,13 @@ def _unknown_name(at: At, kind: str, name: str, known: tuple[str, ...]) -> _Prob
     match = closest_match(name, known)
     fix = f"did you mean `{match}`?" if match else f"use the name of a Linux {kind}"
     return _Problem(at, f"podman does not know the {kind} `{name}`", fix)
+
+
+def limit_problem(name: str, value: int | str) -> str | None:
+    """Return why podman cannot start a container with this well-formed limit, or None."""
+    container = Container("", NOWHERE, "", plain={"limits": {name: value}})
+    problems = (*_check_limits(container), *_check_overflows(container))
+    return next((f"{each.message}; {each.fix}" for each in problems), None)
 
 
 def _check_limits(container: Container) -> Iterator[_Problem]:

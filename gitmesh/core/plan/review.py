@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
+from gitmesh.core.model.container_settings import Setting, settings_of
 from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import is_downgrade, major_of, repository
@@ -50,6 +51,7 @@ def changed_values(old: Resolution, new: Resolution, assignments: Collection[str
                 for each in ((old, was), (new, id_))
             )
             yield from _diff_values(before, after)
+            yield from _setting_changes(id_, _settings_by_key(old.mesh, was), _settings_by_key(new.mesh, id_))
     for module, was in sorted(modules):
         pairs = [
             (f"{module}.{b.name}", a, b)
@@ -61,6 +63,34 @@ def changed_values(old: Resolution, new: Resolution, assignments: Collection[str
             yield from _diff_values(
                 dict(_safe_variables(subject, first)), dict(_safe_variables(subject, second))
             )
+
+
+def _settings_by_key(mesh: Mesh, id_: str) -> dict[str, Setting]:
+    return {each.key.text: each for each in settings_of(mesh, mesh.assignments[id_])}
+
+
+def _setting_changes(
+    id_: str, old: Mapping[str, Setting], new: Mapping[str, Setting]
+) -> Iterator[ValueChange]:
+    """Yield the added, changed and removed container settings."""
+    for key in sorted(old.keys() | new.keys()):
+        before, after = old.get(key), new.get(key)
+        if before is None or after is None or repr(before.value) != repr(after.value):
+            yield ValueChange(
+                subject=f"{id_}.{key}",
+                old=_describe_setting(before, "old"),
+                new=_describe_setting(after, "new"),
+            )
+
+
+def _describe_setting(setting: Setting | None, age: str) -> str:
+    """Describe a value for a published plan, which omits free text because it may be a secret (C10)."""
+    if setting is None:
+        return "(not set)"
+    if setting.secret:
+        return f"(secret {setting.secret})"
+    text = as_text(setting.value)
+    return text if setting.key.section == "limits" or _SAFE_VALUE.fullmatch(text) else f"({age} text)"
 
 
 def _pair_containers(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.contract.json_schema import closed_object
 from gitmesh.core.data.requirements import stateful_requirements
+from gitmesh.core.model.container_settings import KEY_PATTERN
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
 from gitmesh.core.resolve.bindings import layered_value
 from gitmesh.core.resolve.candidates import candidates_of
@@ -20,6 +21,9 @@ from gitmesh.core.resolve.grants import possible_grants
 
 _PLACEABLE = ("directory", "access", "device", "port")
 _SHARED_DEFINITIONS = ("assignmentId", "path", "portNumber")
+_CONTAINER_SETTINGS = {
+    "patternProperties": {KEY_PATTERN: {"description": "An environment variable or a resource limit."}}
+}
 _MUST_BE_PLACED = ("access", "device")
 
 
@@ -65,7 +69,9 @@ def _if_module(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
 def values_schema(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
     """Return the schema of `values/<module>.yaml`. It omits asks, which only assignments set (B5)."""
     known = {key: each for key, each in value_schemas(mesh, module).items() if "." not in key}
-    values = _allow_null(closed_object("Values of the module's requirements.", known, ()))
+    values = _allow_null(
+        closed_object("Values of the module's requirements.", known, ()) | _CONTAINER_SETTINGS
+    )
     labels = {**general["properties"]["labels"], "additionalProperties": values}
     return {
         **general,
@@ -182,7 +188,7 @@ def _provider_schema(mesh: Mesh, requirement: Requirement) -> dict[str, Json]:
 def _values_section_schema(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     schemas = value_schemas(mesh, module)
     required = [key for key in schemas if _is_value_required(mesh, module, key, assignment)]
-    values = closed_object("Values that the operator sets.", schemas, required)
+    values = closed_object("Values that the operator sets.", schemas, required) | _CONTAINER_SETTINGS
     contracts = {each.contract for each in module.requires.values() if each.kind is ProviderKind.MODULE}
     # A contract whose file is refused may have asks for the operator.
     return values if contracts <= mesh.contracts.keys() else {**values, "additionalProperties": True}

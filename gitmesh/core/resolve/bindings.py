@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import place_fix, value_fix
+from gitmesh.core.model.container_settings import value_layers
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import dns_label, identity_of, logins
 from gitmesh.core.model.mesh import (
@@ -217,15 +218,9 @@ def layered_value(mesh: Mesh, assignment: Assignment, key: str) -> tuple[bool, J
 
     Return (found, value, source location). Conflicting labels were already refused by the loader.
     """
-    if key in assignment.values:
-        return True, assignment.values[key], assignment.at.child("values", key)
-    layers = mesh.values.get(assignment.module)
-    if layers is not None:
-        for label in sorted(mesh.nodes[assignment.node].labels):
-            if key in layers.labels.get(label, {}):
-                return True, layers.labels[label][key], layers.at.child("labels", label, key)
-        if key in layers.mesh:
-            return True, layers.mesh[key], layers.at.child("mesh", key)
+    for values, at, keys in value_layers(mesh, assignment):
+        if key in values:
+            return True, values[key], at.child(*keys, key)
     return False, None, assignment.at
 
 
@@ -394,7 +389,7 @@ def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
     asks |= {name: _unwrap_literal(value) for name, value in requirement.asks.items()}
     takes = requirement.takes or RotationMode.START
     handed = asks.get("source") == "operator"
-    named = layered_value(mesh, consumer, requirement.name)[1] if handed else None
+    named = (layered_value(mesh, consumer, requirement.name)[1] or requirement.default) if handed else None
     schema = _narrowed_schema(requirement, "value", binding.contract.fields["value"].schema)
     fixed = handed or takes.once
     return ResolvedSecret(

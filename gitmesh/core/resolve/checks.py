@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import handed_value_fix
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.cycles import find_cycle
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import identity_of, logins
@@ -29,6 +30,7 @@ from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
+from gitmesh.core.resolve.setting_checks import check_settings
 from gitmesh.core.resolve.transfer_checks import check_restores, check_transfers
 from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
 
@@ -121,9 +123,11 @@ def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) ->
 def _handed_missing_refusal(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Refusal:
     first = readers[0]
     assignment = mesh.assignments[first.assignment]
-    requirement = mesh.modules[assignment.module].requires[first.id.rpartition(".")[2]]
+    requirement = configured_module(mesh, assignment).requires[first.id.rpartition(".")[2]]
     more = f" (also needed by {len(readers) - 1} more)" if len(readers) > 1 else ""
     named, _, at = layered_value(mesh, assignment, requirement.name)
+    if requirement.default is not None:
+        named, at = True, requirement.at
     if named:
         # The user may have written the secret itself here, so do not echo the value.
         return Refusal(
@@ -198,6 +202,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_readable,
     check_facts,
     check_environments,
+    check_settings,
     # Uniqueness.
     check_names,
     check_places,

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, database_from_image, rabbitmq_folder
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.image_versions import compare_versions, repository, version_of
@@ -32,7 +33,11 @@ def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Re
     servers = {name: _known_servers(module) for name, module in reader.mesh.modules.items()}
     for id_, entry in after.assignments.items():
         assignment = reader.mesh.assignments[id_]
-        found = _data_folders(reader, id_, servers[assignment.module], entry)
+        own = [
+            configured_module(reader.mesh, assignment).containers[each.name]
+            for each in servers[assignment.module]
+        ]
+        found = _data_folders(reader, id_, own, entry)
         if found:
             folders = {entry.was.get(name, name): each for name, each in found.items() if each != _OUTSIDE}
             assignments[id_] = replace(entry, folders=folders)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gitmesh.core.definition.variables import container_parts
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.file_formats import UnwritableError, write_environment
 from gitmesh.core.model.mesh import Assignment, Container, Mesh
 from gitmesh.core.model.refusal import At, Code, Refusal, RelatedPlace, drop_fix
@@ -18,7 +19,7 @@ Bindings = Mapping[tuple[str, str], Binding]
 def check_environments(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse `env-from` variables that are invalid or that the module already sets."""
     for assignment in draft.demand.assignments:
-        for container in draft.mesh.modules[assignment.module].runs:
+        for container in configured_module(draft.mesh, assignment).runs:
             binding = draft.bindings.get((assignment.id, container.env_from or ""))
             if binding is not None:
                 yield from _check_env_from_values(draft.mesh, assignment, container, binding, draft.bindings)
@@ -35,7 +36,8 @@ def _check_env_from_values(
     for variable, value in binding.fields["value"].items():
         problem = _env_line_problem(variable, scalar_text(value))
         if variable in defined:
-            problem = f"`{variable}` is already set by the module"
+            key = str(defined[variable].keys[-1])
+            problem = f"`{variable}` is already set by {'the module' if key == variable else f'`{key}`'}"
         if problem is not None:
             yield Refusal(
                 Code.VALUE_TYPE,

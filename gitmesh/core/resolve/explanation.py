@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import AnswerHole, Hole, SecretHole, TextWithHoles, holes
 from gitmesh.core.model.mesh import Assignment, Json, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
@@ -59,7 +60,7 @@ def explain_requirements(
     `record` is the resolution's input. The assignment, its module and the requirement must exist.
     """
     consumer = resolution.mesh.assignments[assignment]
-    requires = resolution.mesh.modules[consumer.module].requires.values()
+    requires = configured_module(resolution.mesh, consumer).requires.values()
     offers = all_offers(resolution.mesh)
     return tuple(
         _explain_requirement(resolution, record, consumer, each, offers, with_fields=True)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.file_formats import UnwritableError, render
 from gitmesh.core.model.reference import Ref, references
 from gitmesh.core.resolve.resolver import Resolution
@@ -24,7 +25,7 @@ def _format_errors(resolution: Resolution, id_: str, read: Ref, value: str) -> I
     """Yield the format errors for `value` at reference `read`, in assignment `id_` and its consumers."""
     mesh = resolution.mesh
     assignment = mesh.assignments[id_]
-    module = mesh.modules[assignment.module]
+    module = configured_module(mesh, assignment)
     for usage in module.texts:
         if read not in references(usage.text) or (usage.used and not assignment.opts_into(usage.used)):
             continue

@@ -26,6 +26,7 @@ from gitmesh.core.data.unassigned import (
     with_returning,
     with_unassigned,
 )
+from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, formats_of, release_to_record
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Requirement
@@ -219,7 +220,7 @@ def _collect_demand(mesh: Mesh, record: Record) -> Demand:
 
 def used_requirements(mesh: Mesh, assignment: Assignment) -> tuple[Requirement, ...]:
     """Return the assignment's mandatory requirements and the optional ones that it enables."""
-    requires = mesh.modules[assignment.module].requires
+    requires = configured_module(mesh, assignment).requires
     return tuple(each for each in requires.values() if not each.optional or assignment.opts_into(each.name))
 
 

@@ -13,6 +13,7 @@ from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.codec import decode
+from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import (
     Assignment,
     Contract,
@@ -302,7 +303,7 @@ def _check_values(
     """Yield refusals for values that are not in `keys`, and for handed secret names that are not text."""
     for key, value in values.items():
         if key not in keys:
-            if f"{key.partition('.')[0]}." not in keys:
+            if f"{key.partition('.')[0]}." not in keys and not setting_key(module, key):
                 known = [each for each, handed in keys.items() if handed is not None]
                 unknown = _unknown_name_refusal(
                     subject, module, key, at=at.child(key), known=known, noun="operator value"

@@ -5,13 +5,14 @@ This lets a module, especially in a catalogue, rename a requirement without edit
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 from typing import Any
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import NAME, module_of
 from gitmesh.core.model.mesh import Assignment, Json, Module, ValueLayers
 from gitmesh.repo.yaml.document import read
 
@@ -90,7 +91,8 @@ def _rename_keys(entries: Mapping[str, Any], names: RequirementRenames) -> dict[
     found = {}
     for key, value in entries.items():
         name, dot, ask = key.partition(".")
-        current = f"{names.get(name, name)}{dot}{ask}"
+        # A container setting such as `web.env.TZ` names no requirement.
+        current = key if dot and not re.fullmatch(NAME, ask) else f"{names.get(name, name)}{dot}{ask}"
         if current == key or current not in entries:
             found[current] = value
     return found

@@ -1,0 +1,49 @@
+"""Set an environment variable to a secret that reaches its node through the vault."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from itertools import count
+
+from msgspec.structs import replace
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.hand import hand_secret
+from gitmesh.app.workspace.arguments import check_setting_key, require_module
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.container_settings import setting_key
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Json
+from gitmesh.trust.secret import Secret
+
+
+def set_secret_variable(
+    checkout: Checkout,
+    owner: str,
+    key: str,
+    put: Callable[[Json], MeshEdit],
+    read_value: Callable[[], Secret],
+) -> MeshEdit:
+    """Return the edit that encrypts a value for the vault and refers to it. Raises `CommandError`.
+
+    `put` returns the edit that writes `key` for `owner`, a module or assignment, or removes it for None.
+    """
+    module = require_module(checkout.mesh, module_of(owner))
+    check_setting_key(checkout.mesh, module, key)
+    parsed = setting_key(module, key)
+    if parsed is None or parsed.section != "env":
+        raise UsageError(
+            "--secret applies only to env.NAME", "gitmesh hand NAME  # for a module's own secret"
+        )
+    # Reuse the name of the value that is being replaced, but never one that something else reads.
+    taken = checkout.with_files(put(None).changes).mesh.handed
+    stem = re.sub("[^a-z0-9]+", "-", f"{owner}-{parsed.name}".lower())[:58].rstrip("-")
+    names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
+    name = next(each for each in names if each not in taken)
+    setting = put({"secret": name})
+    handed = hand_secret(checkout.with_files(setting.changes), name, read_value, new=True)
+    return replace(
+        setting, changes={**setting.changes, **handed.changes}, notes=[*setting.notes, *handed.notes]
+    )

@@ -1,0 +1,189 @@
+"""Environment variables and limits that an operator sets under `values`, without editing the module.
+
+`configured_module` turns each setting into a requirement that the containers read. Resolution, `plan`,
+`explain` and the vault then treat it like a requirement that the module declares.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import TypeVar
+from zlib import crc32
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.core.model.ids import NAME
+from gitmesh.core.model.mesh import (
+    Assignment,
+    ConditionalPart,
+    Container,
+    EnvFile,
+    Json,
+    Mesh,
+    Module,
+    ModuleText,
+    ProviderKind,
+    Requirement,
+    TextPosition,
+)
+from gitmesh.core.model.reference import Ref
+from gitmesh.core.model.refusal import At
+
+LIMITS = ("memory", "cpus", "nofile")
+KEY_PATTERN = rf"^(?:({NAME})\.)?(env\.[A-Za-z_][A-Za-z0-9_.-]*|limits\.(?:{'|'.join(LIMITS)}))$"
+_Part = TypeVar("_Part", Container, ConditionalPart)
+
+
+class SettingKey(Struct, frozen=True):
+    """A parsed `[CONTAINER.]env.NAME` or `[CONTAINER.]limits.NAME`. No `container` means all of them."""
+
+    text: str
+    container: str
+    section: str
+    name: str
+
+    @property
+    def secret_requirement(self) -> str:
+        """Return a name that is valid in a secret's ID. The checksum keeps `A_B` and `a__b` apart."""
+        return f"{re.sub('[^a-z0-9]+', '-', self.text.lower())[:40]}-{crc32(self.text.encode()):08x}"
+
+
+class Setting(Struct, frozen=True):
+    """A setting's value for one assignment, and where that value is written."""
+
+    key: SettingKey
+    value: Json
+    at: At
+
+    @property
+    def secret(self) -> str | None:
+        """Return the name of the handed secret in `{secret: NAME}`, or None for any other value."""
+        match self.key.section, self.value:
+            case "env", {"secret": str(name), **rest} if name and not rest:
+                return name
+        return None
+
+    @property
+    def requirement(self) -> Requirement:
+        if self.secret is None:
+            return Requirement(self.key.text, ProviderKind.OPERATOR, "value", self.at)
+        asks = {"source": ("operator",), "lines": ("many" if self.is_file else "one",)}
+        # The line is never quoted, because the user may have written the secret instead of its name.
+        name, at = self.key.secret_requirement, replace(self.at, shown=False)
+        return Requirement(name, ProviderKind.MODULE, "secret", at, asks, default=self.secret)
+
+    @property
+    def is_file(self) -> bool:
+        """Return whether the variable receives the path of a file that contains the secret."""
+        return self.secret is not None and self.key.name.endswith("_FILE")
+
+
+@lru_cache(maxsize=4096)
+def _parse_key(text: str) -> SettingKey | None:
+    found = re.fullmatch(KEY_PATTERN, text)
+    return SettingKey(text, found[1] or "", *found[2].split(".", 1)) if found else None
+
+
+def setting_key(module: Module, text: str) -> SettingKey | None:
+    """Parse a key of `values`. Return None unless it is a setting for containers that the module has."""
+    key = _parse_key(text)
+    if key is None or not any(setting_targets(module, key)):
+        return None
+    # `env.name` is a parameter if the module has a provider under the name `env`.
+    own = None if key.container else module.requires.get(key.section)
+    return None if own and own.kind is ProviderKind.MODULE and re.fullmatch(NAME, key.name) else key
+
+
+def setting_targets(module: Module, key: SettingKey) -> Iterator[Container]:
+    """Yield the containers that `key` applies to, including those of jobs.
+
+    A job follows the container that it is `like`, unless the module gives it a different value. Jobs `in` a
+    container inherit its settings when they run, and jobs on the host have none.
+    """
+    yield from (each for name, each in module.containers.items() if key.container in ("", name))
+    for name, job in module.jobs.items():
+        base = module.containers.get(job.container or "", job.spec)
+        follows = key.container in ("", job.container) and _own_value(job.spec, key) == _own_value(base, key)
+        if job.where == "like" and (follows or key.container == name):
+            yield job.spec
+
+
+def _own_value(container: Container, key: SettingKey) -> object:
+    if key.section == "limits":
+        return container.plain.get("limits", {}).get(key.name)
+    return container.env.get(key.name, container.env_file.get(key.name))
+
+
+def value_layers(mesh: Mesh, assignment: Assignment) -> Iterator[tuple[Mapping[str, Json], At, list[str]]]:
+    """Yield (values, file location, keys) for the assignment, its node's labels and then the mesh (B5)."""
+    yield assignment.values, assignment.at, ["values"]
+    if layers := mesh.values.get(assignment.module):
+        node = mesh.nodes.get(assignment.node)
+        for label in sorted(layers.labels.keys() & set(node.labels if node else ())):
+            yield layers.labels[label], layers.at, ["labels", label]
+        yield layers.mesh, layers.at, ["mesh"]
+
+
+def settings_of(mesh: Mesh, assignment: Assignment) -> list[Setting]:
+    """Return the assignment's settings. Those for one container come last, so that they win."""
+    if assignment.module not in mesh.values and not any(map(_parse_key, assignment.values)):
+        return []
+    found: dict[str, Setting] = {}
+    module = mesh.modules[assignment.module]
+    for values, at, keys in value_layers(mesh, assignment):
+        for text, value in values.items():
+            if text not in found and (key := setting_key(module, text)):
+                found[text] = Setting(key, value, at.child(*keys, text))
+    return sorted(
+        found.values(),
+        key=lambda each: (each.key.container in module.jobs, each.key.container, each.key.text),
+    )
+
+
+def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
+    """Return the assignment's module with its settings applied."""
+    module, settings = mesh.modules[assignment.module], settings_of(mesh, assignment)
+    if not settings:
+        return module
+    runs = {each.at: each for each in module.runs}
+    requires, texts = dict(module.requires), list(module.texts)
+    for setting in settings:
+        requirement = setting.requirement
+        requires[requirement.name], read = requirement, Ref(requirement.name, "value")
+        for target in setting_targets(module, setting.key):
+            runs[target.at] = _with_setting(runs[target.at], setting, read)
+        if setting.secret and not setting.is_file:
+            texts.append(ModuleText((read,), setting.at, TextPosition.ENV_FILE, format="env"))
+    return replace(
+        module,
+        requires=requires,
+        texts=tuple(texts),
+        containers={name: runs[each.at] for name, each in module.containers.items()},
+        jobs={name: replace(each, spec=runs[each.spec.at]) for name, each in module.jobs.items()},
+    )
+
+
+def _with_setting(container: Container, setting: Setting, read: Ref) -> Container:
+    name = setting.key.name
+    if setting.key.section == "limits":
+        limits = {**container.plain.get("limits", {}), name: setting.value}
+        return replace(container, plain={**container.plain, "limits": limits})
+    container = replace(
+        _without_variable(container, name),
+        when={used: _without_variable(part, name) for used, part in container.when.items()},
+        written={**container.written, ("env", name): setting.at, ("env-file", "env", name): setting.at},
+    )
+    if setting.secret and not setting.is_file:
+        return replace(container, env_file={**container.env_file, name: (read,)})
+    return replace(container, env={**container.env, name: EnvFile((read,)) if setting.is_file else (read,)})
+
+
+def _without_variable(part: _Part, name: str) -> _Part:
+    return replace(
+        part,
+        env={key: each for key, each in part.env.items() if key != name},
+        env_file={key: each for key, each in part.env_file.items() if key != name},
+    )

@@ -1,0 +1,156 @@
+"""`gitmesh set` with `env.NAME` and `limits.NAME`."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
+from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from tests.cli.mesh_setup import file_contents, gitmesh
+from tests.cli.small_mesh import write_mesh
+from tests.cli.test_json_schemas import validated_json
+from tests.world import git
+
+APP = """\
+module: app
+containers:
+  web:
+    image: docker.io/example/app:1.0@sha256:…
+    env: {TZ: UTC, MODE: serve}
+    limits: {cpus: 2}
+  worker: {like: web}
+jobs:
+  migrate: {at: init, like: web, command: [migrate], env: {MODE: migrate}}
+"""
+
+
+@pytest.fixture
+def mesh(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assignments = {f"assignments__{node}__app": "" for node in ("athens", "delphi", "sparta")}
+    return write_mesh(tmp_path, modules__app__module=APP, **assignments)
+
+
+def set_value(*arguments):
+    done = gitmesh("set", *arguments)
+    assert done.exit_code == 0, done.output
+
+
+def resolved(mesh):
+    resolution, refusals = open_mesh(mesh).resolve()
+    assert not refusals
+    return resolution
+
+
+def containers(mesh, node="athens"):
+    return build_declarations(resolved(mesh))[node].assignments[f"app@{node}"].runs
+
+
+@pytest.mark.parametrize("text", ["${key:value} $${x}", "010", "no", "'a' # b: [c]", "", " é ", "-Xmx1g"])
+def test_variable_is_literal_and_removable(mesh, text):
+    before = containers(mesh)
+    set_value("app@athens", "env.TZ", text)
+    assert [each.env["TZ"] for each in containers(mesh)] == [text] * 3
+    set_value("app@athens", "env.TZ", "--unset")
+    assert containers(mesh) == before
+
+
+def test_assignment_overrides_label_and_label_overrides_mesh(mesh):
+    set_value("app", "env.TZ", "mesh", "--mesh")
+    set_value("app", "env.TZ", "label", "--label", "linux")
+    set_value("app@sparta", "env.TZ", "own")
+    zones = [containers(mesh, node)[0].env["TZ"] for node in ("athens", "delphi", "sparta")]
+    assert zones == ["mesh", "label", "own"]
+
+
+def test_container_key_wins_and_jobs_keep_their_own_values(mesh):
+    set_value("app@athens", "web.limits.memory", "1g")
+    set_value("app@athens", "limits.memory", "256m")
+    set_value("app@athens", "env.MODE", "debug")
+    assert [(each.plain["limits"], each.env["MODE"]) for each in containers(mesh)] == [
+        ({"cpus": 2, "memory": "1g"}, "debug"),
+        ({"cpus": 2, "memory": "256m"}, "debug"),
+        ({"cpus": 2, "memory": "1g"}, "migrate"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "code"),
+    [
+        ("env.HOST", "elsewhere", "value-type"),
+        ("env.PASSWORD", "x", "value-type"),
+        ("env.A", "two\nlines", "value-type"),
+        ("limits.memory", "512", "value-type"),
+        ("limits.cpus", "many", "value-type"),
+        ("limits.disk", "1g", "key-unknown"),
+        ("other.env.A", "x", "key-unknown"),
+    ],
+)
+def test_invalid_setting_is_rejected_by_set_and_check(mesh, key, value, code):
+    before = file_contents(mesh)
+    assert gitmesh("set", "gitea@athens", key, value).exit_code == 2
+    assert file_contents(mesh) == before
+    write_mesh(mesh, {}, values__gitea=f"mesh:\n  {key}: {json.dumps(value)}\n")
+    assert [each.code for each in open_mesh(mesh).resolve()[1]] == [code]
+
+
+def test_plan_and_explain_show_settings(mesh):
+    before = resolved(mesh)
+    set_value("app@athens", "limits.cpus", "0.5")
+    set_value("app@athens", "env.discovery.type", "single-node")
+    changes = {each.subject: each.new for each in plan_mesh(before, resolved(mesh)).values}
+    assert changes["app@athens.limits.cpus"] == "0.5"
+    assert "single-node" not in changes["app@athens.env.discovery.type"]
+    done = gitmesh("explain", "app@athens.env.discovery.type", "--format", "json")
+    (row,) = validated_json("explained", done)["requirements"]
+    assert (row["by"], row["fields"][0]["value"]) == ("operator", "single-node")
+
+
+def test_secret_written_instead_of_its_name_is_not_printed(mesh):
+    write_mesh(mesh, {}, values__app="mesh:\n  env.TOKEN: {secret: hunter2}\n")
+    done = gitmesh("check")
+    assert "handed-missing" in done.output and "hunter2" not in done.output
+
+
+@pytest.mark.integration
+def test_data_folder_cannot_be_changed_unnoticed(world):
+    world.edit(
+        "modules/postgres/module.yaml",
+        ["containers", "postgres", "env", "PGDATA"],
+        "/var/lib/postgresql/data/pgdata",
+    )
+    git(world.mesh, "fetch")
+    resolved(world.mesh)
+    set_value("postgres@sparta", "env.PGDATA", "/tmp/empty", "--repo", world.mesh)
+    assert [each.code for each in open_mesh(world.mesh).resolve()[1]] == ["move-unsaid"]
+
+
+@pytest.mark.integration
+@pytest.mark.in_process_git
+def test_secret_variable_reaches_the_node_through_the_vault(world, monkeypatch):
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    monkeypatch.setattr("gitmesh.host.node.memory.protect_process_memory", lambda: None)
+    monkeypatch.chdir(world.mesh)
+    before = set(open_mesh(None).mesh.handed)
+    for key, value, code in (
+        ("env.TOKEN", "GMCANARY-old", 0),
+        ("env.TOKEN", "GMCANARY-new", 0),
+        ("env.TOKEN", "GMCANARY-'$", 3),
+        ("env.KEY_FILE", "GMCANARY-'$", 0),
+    ):
+        done = CliRunner().invoke(cli, ["set", "gitea@athens", key, "--secret"], input=f"{value}\n")
+        assert done.exit_code == code, done.output
+    assert len(open_mesh(None).mesh.handed.keys() - before) == 2
+    world.commit_push()
+    world.deploy()
+    world.pull("delphi")
+    world.pull("athens")
+    files = (world.root("athens") / "run/gitmesh").rglob("*")
+    delivered = {each.read_bytes() for each in files if each.is_file()}
+    assert ({b"TOKEN=GMCANARY-new\n", b"GMCANARY-'$"} <= delivered) is True
+    for key in ("env.TOKEN", "env.KEY_FILE"):
+        set_value("gitea@athens", key, "--unset")
+    assert set(resolved(world.mesh).mesh.handed) == before
