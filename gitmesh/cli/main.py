@@ -32,6 +32,7 @@ COMMANDS = {
     "Inspect and troubleshoot": {
         "status": "gitmesh.cli.commands.status:status",
         "list": "gitmesh.cli.commands.list:list_services",
+        "overview": "gitmesh.cli.commands.overview:overview",
         "logs": "gitmesh.cli.commands.logs:logs",
         "show": "gitmesh.cli.commands.show:show",
         "explain": "gitmesh.cli.commands.explain:explain",

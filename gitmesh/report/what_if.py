@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.record import Record
+from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.report.safe import safe
 from gitmesh.report.uses import Use, describe_losses
 
@@ -52,26 +53,42 @@ class Loss(Struct, frozen=True):
 
 def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]) -> Loss:
     """Return the effects of losing `node`, which is one of `nodes`."""
-    stop = sorted(id_ for id_ in record.assignments if node_of(id_) == node)
-    seats = {
-        seat: holder for seat, holder in record.holders.items() if holder in stop and seat in SEAT_EFFECTS
-    }
-    modules = {module_of(id_) for id_ in stop}
-    # A node has at most one assignment per module.
-    free = [each for each in nodes if not any(f"{module}@{each}" in record.assignments for module in modules)]
-    kept = [each for each in _data_on_node(node, record) if each.assignment != seats.get(_VAULT)]
-    if _GIT in seats:
-        where = "the bare repository, which has the copy of the vault's store"
-        kept.append(UnreplicatedData(seats[_GIT], "repo", where, directory=False))
-    to = min((each for each in free if each != node), default="NODE")
-    return Loss(node=node, stop=stop, lack=_broken_uses(stop, uses), seats=seats, kept=kept, to=to)
+    return losses_of([node], nodes, record, uses)[node]
 
 
-def _broken_uses(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
+def losses_of(
+    lost: Iterable[str], nodes: Sequence[str], record: Record, uses: Sequence[Use]
+) -> dict[str, Loss]:
+    """Return the effects of losing each of the `lost` nodes alone, indexing the mesh only once."""
+    assigned, stored, served = defaultdict(list), defaultdict(list), defaultdict(list)
+    for id_ in sorted(record.assignments):
+        assigned[node_of(id_)].append(id_)
+    for holder, data in data_locations(record):
+        stored[holder].append(data)
+    for use in uses:
+        served[use.provider].append(use)
+    found, targets = {}, sorted(nodes)
+    for node in lost:
+        stop = assigned[node]
+        seats = {
+            seat: holder for seat, holder in record.holders.items() if holder in stop and seat in SEAT_EFFECTS
+        }
+        modules = set(map(module_of, stop))
+        # A node has at most one assignment per module.
+        free = (
+            each for each in targets if each != node and modules.isdisjoint(map(module_of, assigned[each]))
+        )
+        kept = [each for each in stored[node] if each.assignment != seats.get(_VAULT)]
+        if _GIT in seats:
+            where = "the bare repository, which has the copy of the vault's store"
+            kept.append(UnreplicatedData(seats[_GIT], "repo", where, directory=False))
+        lack = _broken_uses(stop, served)
+        found[node] = Loss(node=node, stop=stop, lack=lack, seats=seats, kept=kept, to=next(free, "NODE"))
+    return found
+
+
+def _broken_uses(stop: Sequence[str], served: Mapping[str, Sequence[Use]]) -> list[Use]:
     """Return the uses that break, directly or transitively, if the assignments in `stop` are lost."""
-    served: dict[str, list[Use]] = {}
-    for each in uses:
-        served.setdefault(each.provider, []).append(each)
     down, found = list(stop), []
     known = set(stop)
     for provider in down:
@@ -83,27 +100,26 @@ def _broken_uses(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
     return found
 
 
-def _data_on_node(node: str, record: Record) -> Iterator[UnreplicatedData]:
+def data_locations(record: Record) -> Iterator[tuple[str, UnreplicatedData]]:
+    """Yield each directory, resource and orphan with the node that stores it."""
     for id_, entry in sorted(record.assignments.items()):
         # Until a transfer's receipt, either end may have the only complete copy.
         for transfer in record.transfers_of(entry.as_)[-1:]:
             for name, copy in sorted(transfer.origins.items()):
-                if copy.node == node != transfer.targets[name].node:
-                    yield UnreplicatedData(id_, name, f"{copy.where} (being moved)", directory=False)
+                if copy.node != transfer.targets[name].node:
+                    where = f"{copy.where} (being moved)"
+                    yield copy.node, UnreplicatedData(id_, name, where, directory=False)
         for name, location in sorted(entry.places.items()):
             # Data stays at its old location until a commit confirms the move.
-            origin = entry.moving.get(name)
-            if (origin.node if origin else node_of(id_)) == node:
-                yield UnreplicatedData(id_, name, origin.location if origin else location, directory=True)
+            origin = entry.moving.get(name, DataOrigin(node_of(id_), location))
+            yield origin.node, UnreplicatedData(id_, name, origin.location, directory=True)
         for name, resource in sorted(entry.resources.items()):
             provider = entry.data_at.get(name) or entry.providers.get(name, "")
-            if node_of(provider) == node:
-                yield UnreplicatedData(id_, name, f"{resource.as_} at {provider}", directory=False)
+            where = f"{resource.as_} at {provider}"
+            yield node_of(provider), UnreplicatedData(id_, name, where, directory=False)
     for id_, orphan in record.orphans.items():
-        if orphan.node == node:
-            yield UnreplicatedData(
-                orphan.assignment, orphan.requirement, f"{orphan.where} (orphan {id_})", directory=False
-            )
+        where = f"{orphan.where} (orphan {id_})"
+        yield orphan.node, UnreplicatedData(orphan.assignment, orphan.requirement, where, directory=False)
 
 
 def move_steps(loss: Loss) -> list[str]:

@@ -1,0 +1,1 @@
+"""The web overview: collect its data, then write or serve its pages."""

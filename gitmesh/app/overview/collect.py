@@ -1,0 +1,145 @@
+"""Collect the web overview's data from git, without contacting any node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice, zip_longest
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.app.nodes.mesh_status import PublishedMesh, fetch_with_reports, status_of
+from gitmesh.app.status import status_errors
+from gitmesh.app.workspace.origin import open_origin
+from gitmesh.core.model import size_limits
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.resolve.resolver import Resolution, resolve
+from gitmesh.deploy.audit import input_record
+from gitmesh.deploy.history import PastDeploy, deploys_by_commit
+from gitmesh.deploy.publish import fetch_main
+from gitmesh.deploy.remote_state import Origin
+from gitmesh.repo.git.log import commits
+from gitmesh.repo.git.objects import read_files
+from gitmesh.repo.git.transport import RepoError, fetch
+from gitmesh.repo.git.tree import open_tree
+from gitmesh.repo.load.commit import load
+from gitmesh.repo.yaml.cache import Cache
+from gitmesh.report.overview import Overview
+from gitmesh.report.web.model import DeployedChange, MeshSnapshot
+from gitmesh.trust.documents import WHOLE_REF
+from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.people import CONTROLLER, People, display_key
+
+_MAX_CHANGES = 10
+_MAX_PLANNED_ASSIGNMENTS = 1000
+"""Each plan resolves the whole mesh twice, so a large mesh gets plans for fewer of its past changes."""
+
+
+def collect_snapshot(
+    repo: Path | None,
+    credentials: Path | None,
+    previous: MeshSnapshot | None = None,
+    on_progress: Callable[[str], None] = lambda _: None,
+) -> MeshSnapshot:
+    """Fetch the mesh's state, reusing `previous` if nothing was deployed since. Raises `CommandError`."""
+    with status_errors():
+        on_progress("reading the nodes' reports")
+        published = fetch_with_reports(repo, credentials)
+        overview = Overview.of(status_of(published, credentials))
+        if previous and previous.digest == published.head.deploy_sha256:
+            return replace(previous, overview=overview)
+        on_progress("reading recent deploys")
+        origin = open_origin(published.checkout.folder, None, credentials, published.now, restored=False)
+        # A separate cache keeps a running server from blocking `approve` and `deploy`.
+        origin = replace(origin, cache=origin.cache.with_name("overview.git"))
+        history = _HistoryReader(origin, published)
+        with origin.lock():
+            return MeshSnapshot(
+                overview=overview,
+                digest=published.head.deploy_sha256,
+                record=published.record,
+                changes=origin.with_cache_repair(history.fetch_changes),
+                resolution=history.current_resolution(),
+                active=[each for each in sorted(published.nodes()) if published.is_active(each)],
+                rollout=published.head.deploy.rollout,
+            )
+
+
+class _HistoryReader:
+    """Describes past deploys. A rewritten or truncated history loses details, but never the status."""
+
+    def __init__(self, origin: Origin, published: PublishedMesh) -> None:
+        self.origin, self.published = origin, published
+        self.commit = published.head.approval.source.commit
+        self.meshes: dict[str, Mesh] = {}
+        self.current: Resolution | None = None
+
+    def fetch_changes(self) -> list[DeployedChange]:
+        origin, published, head = self.origin, self.published, self.published.head
+        fetch_main(origin.cache, origin.url, origin.access)
+        tip = fetch(origin.cache, origin.url, [WHOLE_REF], access=origin.access).get(WHOLE_REF)
+        # The clone's roots anchor the chain, and the branch supplies any that the clone has not pulled.
+        files = {**published.branch, **published.checkout.files}
+        roots = {path: blob for path, blob in files.items() if path.startswith("trust/")}
+        groups = list(islice(deploys_by_commit(origin, tip, head, roots), _MAX_CHANGES + 1)) if tip else []
+        if not groups:
+            seq = head.deploy.seq
+            return [DeployedChange(first=seq, last=seq, issued=head.deploy.issued, commit=self.commit)]
+        plans = max(1, _MAX_PLANNED_ASSIGNMENTS // (len(published.record.assignments) + 1))
+        return [
+            self._describe(group, older[0].head.approval.source.commit if older else "", number < plans)
+            for number, (group, older) in enumerate(zip_longest(groups[:_MAX_CHANGES], groups[1:]))
+        ]
+
+    def current_resolution(self) -> Resolution | None:
+        with suppress(RepoError):
+            return self.current or resolve(self._mesh_at(self.commit), self.published.record)
+        return None
+
+    def _describe(self, deploys: Sequence[PastDeploy], base: str, with_plan: bool) -> DeployedChange:
+        first, plan = deploys[-1], None
+        commit = first.head.approval.source.commit
+        if with_plan and (base or not first.head.deploy.prev):
+            with suppress(RepoError, VerificationError):
+                plan = self._plan(first, base)
+        return DeployedChange(
+            first=first.head.deploy.seq,
+            last=deploys[0].head.deploy.seq,
+            issued=first.head.deploy.issued,
+            commit=commit,
+            base=base,
+            commits=commits(self.origin.cache, base, commit),
+            approvers=self._approvers(first),
+            plan=plan,
+        )
+
+    def _approvers(self, deploy: PastDeploy) -> Mapping[str, str]:
+        """Name the signers as the approved commit did, because keys can change owners."""
+        owners = {CONTROLLER: deploy.head.trusted.root.roles.deployer.keys}
+        with suppress(RepoError):
+            files = open_tree(self.origin.cache, deploy.head.approval.source.commit).files
+            owners = {**People.read(files).keys, **owners}
+        return {display_key(key): People(owners).owner_of(key) for key in deploy.signers}
+
+    def _plan(self, deploy: PastDeploy, base: str) -> MeshPlan | None:
+        """Return the plan as `approve` showed it, or None if either commit no longer resolves."""
+        files = read_files(self.origin.cache, deploy.at.commit, size_limits.RECORD)
+        record, _ = input_record(self.origin, deploy.at, deploy.head, files)
+        commit = deploy.head.approval.source.commit
+        mesh = self._mesh_at(commit)
+        before = resolve(self._mesh_at(base) if base else replace(mesh, assignments={}), record)
+        after = resolve(mesh, record)
+        if (commit, after.record) == (self.commit, self.published.record):
+            self.current = after
+        if mesh.broken or before.mesh.broken or not before.complete or after.refusals:
+            return None
+        return plan_mesh(before, after)
+
+    def _mesh_at(self, commit: str) -> Mesh:
+        if commit not in self.meshes:
+            checkout, files = self.published.checkout, open_tree(self.origin.cache, commit).files
+            same = files == checkout.files
+            self.meshes[commit] = checkout.mesh if same else load(files, Cache.of(checkout.folder))[0]
+        return self.meshes[commit]

@@ -1,0 +1,1 @@
+"""Render the web overview as static pages."""

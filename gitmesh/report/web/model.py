@@ -1,0 +1,45 @@
+"""The input of the web overview."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+
+from gitmesh.core.model.record import Record
+from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.repo.git.log import Commit
+from gitmesh.report.overview import Overview
+from gitmesh.trust.documents import Rollout
+
+
+class DeployedChange(Struct, frozen=True, kw_only=True):
+    """A commit that was published as the deploys `first` to `last`, beginning at the Unix time `issued`."""
+
+    first: int
+    last: int
+    issued: int
+    commit: str
+    base: str = ""
+    """The previously deployed commit, if known."""
+    commits: Sequence[Commit] = ()
+    """The commits since `base`, newest first."""
+    approvers: Mapping[str, str] = {}
+    """The owner of each key that signed the approval, or "" if none is recorded."""
+    plan: MeshPlan | None = None
+
+
+class MeshSnapshot(Struct, frozen=True, kw_only=True):
+    """Everything that the pages show. `changes` starts with the current deployment."""
+
+    overview: Overview
+    digest: str
+    """The digest of the current deploy, which determines all fields below."""
+    record: Record
+    changes: Sequence[DeployedChange]
+    resolution: Resolution | None
+    """None if the deployed commit is no longer on main."""
+    active: Sequence[str]
+    """The nodes that could take over another node's services."""
+    rollout: Rollout | None
