@@ -118,8 +118,10 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     """Return the "next:" line after an edit. It adds new files, which `git diff` and `commit -a` skip."""
     added = [path for path, action in actions if action == "added"]
     if not added:
-        return "next: git diff, gitmesh check"
-    return safe(f"next: {stage_command(after, added)}, git diff --staged, gitmesh check")
+        return "next: git diff, gitmesh check, git commit -a, git push && gitmesh sync"
+    return safe(
+        f"next: {stage_command(after, added)}, git diff --staged, gitmesh check, git commit -a, git push && gitmesh sync"
+    )
 
 
 @contextmanager

@@ -231,7 +231,7 @@ def accept(
             "and write to the mailbox:"
         )
         click.echo(f"  {keys.git}")
-    print_commit_hint("next: commit and deploy this change")
+    print_commit_hint("next: commit this change, then git push && gitmesh sync")
 
 
 def _read_enrolment_file(path: Path) -> bytes:
@@ -395,7 +395,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
         _issue_and_print_token(checkout, file, token_file)
     else:
         print_enrolment(enrol_on(checkout, file, host, print_step))
-        print_commit_hint("next: commit and push this change")
+        print_commit_hint("next: commit this change, then git push && gitmesh sync")
     _update_forge(checkout, name)
     to_stderr = host is None and token_file is None  # standard output has the token
     if checkout.mesh.nodes[name].state != "revoked":
