@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.core.data.commit_events import RecordUpdate
 from gitmesh.core.data.record_format import read_datasets, write_datasets
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
@@ -54,3 +55,10 @@ def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) ->
             again = resolve(step.resolution.mesh, after)
             assert (again.record.assignments, again.record.transfers) == (after.assignments, after.transfers)
             assert not again.refusals
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_skipping_unchanged_assignments_gives_the_same_records(seed: int, monkeypatch) -> None:
+    steps = list(history(seed, "0.3.0"))
+    monkeypatch.setattr(RecordUpdate, "_has_no_data_state", lambda *_: False)
+    assert list(history(seed, "0.3.0")) == steps

@@ -43,7 +43,9 @@ def loaded(files: Mapping[str, bytes], path: Path) -> tuple[Mesh, list[Refusal]]
 def test_cases_load_identically_uncached_cold_and_warm(case: str, tmp_path: Path) -> None:
     files = mesh_files(HERE / case)
     path = tmp_path / "mesh.read"
-    without = load(files)
+    shared = Cache()
+    without = load(files, shared)
+    assert load(files, shared) == without
     assert loaded(files, path) == without
     assert path.exists()
     assert loaded(files, path) == without
@@ -278,7 +280,9 @@ EDITS = st.lists(
 def test_random_edits_load_identically_with_cache(edits: list[tuple[str, int, int]], tmp_path: Path) -> None:
     files = template()
     path = tmp_path / "mesh.read"
+    shared = Cache()
+    load(files, shared)
     for name, place, byte in edits:
         blob = files[name]
         files[name] = blob[:place] + bytes([byte]) + blob[place:]
-        assert loaded(files, path) == load(files)
+        assert loaded(files, path) == load(files, shared) == load(files)
