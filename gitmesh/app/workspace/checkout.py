@@ -110,16 +110,22 @@ class Checkout(Struct, frozen=True, dict=True):
 
 
 def open_mesh(
-    repo: Path | None, revision: str | None = None, *, staged: bool = False, quiet: bool = False
+    repo: Path | None,
+    revision: str | None = None,
+    *,
+    staged: bool = False,
+    quiet: bool = False,
+    like: Checkout | None = None,
 ) -> Checkout:
     """Open the mesh at `repo`, or around the current directory. Raises CommandError and RepoError.
 
     Reads `revision`, the index if `staged`, or else the working tree. Uncommitted trees with unreadable files
-    log a warning; a caller that reports all refusals itself passes `quiet`.
+    log a warning; a caller that reports all refusals itself passes `quiet`. Files that the checkout `like`
+    already has are not read or loaded again.
     """
     folder = _find_mesh_folder(repo, revision)
-    tree = open_staged(folder) if staged else open_tree(folder, revision)
-    cache = Cache.of(folder)
+    tree = open_staged(folder) if staged else open_tree(folder, revision, like.files.values() if like else ())
+    cache = like.cache if like else Cache.of(folder)
     mesh, refused = load(tree.files, cache, tree.refusals)
     cache.keep()
     record, where = last_record(folder, mesh.branch, mesh.id)

@@ -67,7 +67,7 @@ def plan_checkout(
     deployed = None if base else approved_commit(new.folder, new.mesh.branch)
     base = base or deployed or ("origin/main" if new.commit else default_base_revision(new.folder))
     on_progress("reading base")
-    old = replace(open_mesh(new.folder, base), where=new.where)
+    old = replace(open_mesh(new.folder, base, like=new), where=new.where)
     on_progress("resolving base")
     before, refusals = old.resolve()
     # The deployed commit may fail a check from a newer release, and its fix needs a plan too.

@@ -11,6 +11,7 @@ from gitmesh.core.data.marker import marker_of
 from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,
@@ -84,8 +85,9 @@ class MeshPlan(Struct, frozen=True):
 
 def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     """Return the plan for deploying `new` over `old`. Neither may have refusals."""
-    before_all, new_nodes = build_declarations(old), build_declarations(new)
-    before, after = _requested_versions(old), _requested_versions(new)
+    old_part, new_part = _affected_parts(old, new)
+    before_all, new_nodes = build_declarations(old_part), build_declarations(new_part)
+    before, after = _requested_versions(old_part), _requested_versions(new_part)
     removed = old.mesh.nodes.keys() - new.mesh.nodes.keys()
     renamed = {
         each.was: name
@@ -130,8 +132,8 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         everywhere=(*host_changes(_hosts(before_all), _hosts(new_nodes)), *_remote_steps(old.mesh, new)),
         secrets=(
             *_plan_secrets(
-                old,
-                new,
+                old_part,
+                new_part,
                 nodes,
                 old_nodes=before_all,
                 new_nodes=new_nodes,
@@ -144,7 +146,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
             *_data_steps(old.mesh, record, new, new_nodes, moved),
             *transfer_steps(record, new),
             *upgrade_steps(old.mesh, old.record, new.mesh, new.record, moved),
-            *sort_steps(address_steps(old, new, moved)),
+            *sort_steps(address_steps(old_part, new_part, moved)),
         ),
         causes=shared_changes(old, new),
         moved=moved,
@@ -154,6 +156,22 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         held=held_by_rollout(old.mesh, new.mesh, changed),
         renamed=renamed,
     )
+
+
+def _affected_parts(old: Resolution, new: Resolution) -> tuple[Resolution, Resolution]:
+    """Return both resolutions without the nodes whose plan is certain to be empty."""
+    nodes = affected_nodes(digest_inputs(old), digest_inputs(new))
+    before, after = (
+        {
+            name: (each.keys, each.address, each.endpoint, each.state)
+            for name, each in mesh.nodes.items()
+            if each.wireguard
+        }
+        for mesh in (old.mesh, new.mesh)
+    )
+    if before != after:  # a plan lists a changed peer under every node
+        return old, new
+    return select_nodes(old, nodes), select_nodes(new, nodes)
 
 
 def _remote_steps(old: Mesh, new: Resolution) -> Iterator[Step]:
@@ -299,7 +317,7 @@ def _replace_if_moved(step: Step, carried: Mapping[str, Step]) -> Step:
 
 
 def _hosts(declarations: Mapping[str, Declaration]) -> Mapping[str, str]:
-    """Return all nodes' addresses by private host name, which every declaration repeats."""
+    """Return the compared nodes' addresses by private host name, which every declaration repeats."""
     return next((each.hosts for each in declarations.values()), {})
 
 
@@ -417,7 +435,8 @@ def _data_steps(
 ) -> Iterator[Step]:
     """Yield steps for data that is orphaned, reclaimed, purged, moved or started empty (G8).
 
-    `before` must use current node names. `moved` maps IDs in the `old` mesh to new IDs.
+    `before` must use current node names. `moved` maps IDs in the `old` mesh to new IDs. `declared` has
+    the affected nodes.
     """
     after, old_ids = new.record, {new_id: old_id for old_id, new_id in moved.items()}
     for id_ in sorted(after.orphans.keys() - before.orphans.keys()):
@@ -450,6 +469,8 @@ def _data_steps(
         reclaimed.add((id_, name))
         yield step
     for id_, each in sorted(after.assignments.items()):
+        if node_of(id_) not in declared:
+            continue
         earlier = before.of(names.get(id_, id_))
         for name, why_empty in _empty_starts(new.mesh, id_, earlier, each, renamed):
             # An existing vault store is never reset, regardless of `fresh` (S49).

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
+from functools import lru_cache
 from pathlib import Path
+
+import msgspec
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.record import EMPTY, Record, from_json
 from gitmesh.core.resolve.old_record import complete_record, supplement_paths
+from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.run import SHA256_UNSUPPORTED, RepoError, query_git, raise_if_dubious_ownership
 
 _BRANCH = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/-]{0,99}")
@@ -62,13 +65,14 @@ def _find_record_blob(repo: Path, ref: str) -> tuple[str, str] | None:
     return commit[0], record[0]
 
 
+@lru_cache(maxsize=1)  # a command asks again after a fetch, and for each commit that it opens
 def _read_record(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
     """Read the record with blob id `blob`. Raise `RepoError` if it is invalid or from another `mesh`."""
     content = _git(repo, "cat-file", "blob", blob) or b""
     try:
-        value = json.loads(content)
+        value = msgspec.json.decode(content)
         record = from_json(value)
-    except (ValueError, RecursionError, DecodeError) as error:
+    except (ValueError, RecursionError, msgspec.DecodeError, DecodeError) as error:
         raise RepoError(
             f"the record on {shown} is not a valid gitmesh record", _fetch_command(repo)
         ) from error
@@ -79,14 +83,8 @@ def _read_record(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
 
 def _read_files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
     """Return the content of the `paths` that exist on `ref`."""
-    asked = "".join(f"{ref}:{path}\n" for path in paths).encode()
-    found, rest = {}, (_git(repo, "cat-file", "--batch", given=asked) if paths else None) or b""
-    for path in paths:
-        line, _, rest = rest.partition(b"\n")
-        if line.split()[1:2] == [b"blob"]:
-            size = int(line.split()[2])
-            found[path], rest = rest[:size], rest[size + 1 :]
-    return found
+    blobs = files_at(repo, [f"{ref}:{path}" for path in paths])
+    return {path: blob for path, blob in zip(paths, blobs, strict=True) if blob is not None}
 
 
 def _confirmed_moves(repo: Path, ref: str) -> tuple[str, ...]:

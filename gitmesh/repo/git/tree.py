@@ -6,6 +6,7 @@ pygit2 alone takes 70 ms. It also sees a pre-receive hook's quarantine and repor
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shlex
@@ -58,13 +59,16 @@ class Tree(Struct, frozen=True):
     warnings: tuple[Refusal, ...] = ()
 
 
-def open_tree(path: Path, revision: str | None = None) -> Tree:
-    """Read the mesh at `revision` (None: the working tree). Raise `RepoError` if missing or unreadable."""
+def open_tree(path: Path, revision: str | None = None, known: Iterable[bytes] = ()) -> Tree:
+    """Read the mesh at `revision` (None: the working tree). Raise `RepoError` if missing or unreadable.
+
+    `known` file contents, such as those of another commit, are not read from git again.
+    """
     if revision is None:
         return _WorkingTreeReader().read(path)
     commit = _resolve_commit(path, revision)
     _prefetch_partial_clone(path, commit)
-    return _read_entries(path, _list_commit(path, commit), commit)
+    return _read_entries(path, _list_commit(path, commit), commit, known)
 
 
 def open_staged(path: Path) -> Tree:
@@ -115,13 +119,21 @@ def unmerged_files(path: Path, files: Container[str]) -> tuple[str, ...]:
     )
 
 
-def _read_entries(path: Path, listed: Iterable[TreeEntry], commit: str | None) -> Tree:
+def blob_id(content: bytes) -> str:
+    """Return the id that git gives to a file's content."""
+    return hashlib.sha1(b"blob %d\0%b" % (len(content), content)).hexdigest()  # noqa: S324 - git's format
+
+
+def _read_entries(
+    path: Path, listed: Iterable[TreeEntry], commit: str | None, known: Iterable[bytes] = ()
+) -> Tree:
     listed = list(listed)
     entries, refusals = classify_entries(listed)
     sizes = {entry.id: entry.size for entry in entries.values()}
     if sum(sizes.values()) > TOTAL_LIMIT:
         raise _repo_too_large_error()
-    contents = _read_blobs(path, sizes.keys())
+    contents = {blob_id(each): each for each in known}
+    contents |= _read_blobs(path, sizes.keys() - contents.keys())
     files = {name: contents[entry.id] for name, entry in sorted(entries.items())}
     ids = {name: entry.id for name, entry in sorted(entries.items())}
     return Tree(files, commit, tuple(refusals), ids, ignored_file_warnings(listed))

@@ -1,0 +1,206 @@
+"""Find the nodes that a change affects, by comparing digests of the inputs of their declarations.
+
+Every field of a resolution is an input of every node, unless this module assigns its rows to nodes or hides
+it from the builders. Rows are hashed whole. A new field can therefore cost time, but cannot be overlooked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
+from hashlib import sha256
+from itertools import groupby
+from operator import attrgetter
+from typing import Any
+
+from msgspec import Struct
+from msgspec.json import Encoder, encode
+from msgspec.structs import astuple, replace
+
+from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import Module, ProviderKind, Requirement
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.reference import references
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.resolver import Resolution
+
+_encode_sorted = Encoder(order="deterministic").encode
+"""For the record, whose key order is arbitrary."""
+_ID_SEPARATORS = bytes.maketrans(b"@.", b'""')
+_binding_fields = attrgetter(
+    *sorted({*Binding.__struct_fields__} - {"consumer", "requirement", "contract", "rule"})
+)
+"""`rule` only explains a choice. The other three are hashed separately."""
+
+
+class NodeInputs(Struct, frozen=True, array_like=True):
+    """The digest of a node's `own` inputs, and of those `exported` to others: its settings and providers.
+
+    `links` are the nodes whose exports it reads, or whose documents it contributes to.
+    """
+
+    own: bytes
+    exported: bytes
+    links: frozenset[str]
+
+
+class Inputs(Struct, frozen=True):
+    shared: bytes
+    nodes: Mapping[str, NodeInputs]
+
+
+def affected_nodes(old: Inputs, new: Inputs) -> set[str]:
+    """Return the nodes with changed inputs, together with all nodes that they link to."""
+    names = old.nodes.keys() | new.nodes.keys()
+    if old.shared != new.shared:
+        return names
+    links = [(name, to) for side in (old, new) for name, each in side.nodes.items() for to in each.links]
+    changed = {name for name, _ in old.nodes.items() ^ new.nodes.items()}
+    before, after = ({(name, each.exported) for name, each in side.nodes.items()} for side in (old, new))
+    readers = _reachable({name for name, _ in before ^ after}, ((to, name) for name, to in links))
+    return _reachable(changed | readers, links)
+
+
+def _reachable(start: Set[str], links: Iterable[tuple[str, str]]) -> set[str]:
+    targets: dict[str, list[str]] = {}
+    for name, to in links:
+        targets.setdefault(name, []).append(to)
+    found = list(start)
+    for name in found:
+        found += targets.pop(name, ())
+    return set(found)
+
+
+def select_nodes(resolution: Resolution, nodes: Collection[str]) -> Resolution:
+    """Return the builders' input for `nodes` from `affected_nodes`. Providers have no other consumers."""
+    mesh, record = resolution.mesh, resolution.record
+    assignments = {id_: each for id_, each in mesh.assignments.items() if each.node in nodes}
+    selected = replace(
+        resolution,
+        mesh=replace(
+            mesh,
+            nodes={name: each for name, each in mesh.nodes.items() if name in nodes},
+            assignments=assignments,
+        ),
+        record=replace(record, assignments={id_: record.of(id_) for id_ in sorted(assignments)}),
+        bindings={key: each for key, each in resolution.bindings.items() if key[0] in assignments},
+        secrets={id_: each for id_, each in resolution.secrets.items() if node_of(id_) in nodes},
+    )
+    return _hide_resolver_state(selected)
+
+
+def _hide_resolver_state(resolution: Resolution) -> Resolution:
+    """Remove fields that change often and that only the resolver reads. A builder that uses one fails."""
+    return replace(
+        _without(resolution, "ports", "taken_up"),
+        mesh=_without(resolution.mesh, "values", "purges", "dropped_in", "overrides", "catalogues"),
+        record=_without(resolution.record, "unassigned", "next_orphan", "next_transfer", "restored"),
+    )
+
+
+def _without(struct: Any, *names: str) -> Any:
+    return replace(struct, **dict.fromkeys(names))
+
+
+def _shared_inputs(resolution: Resolution) -> tuple[object, ...]:
+    """Return everything except the tables that `digest_inputs` divides among nodes."""
+    rest = _hide_resolver_state(resolution)
+    return (
+        _without(rest, "mesh", "record", "bindings", "secrets"),
+        _without(rest.mesh, "nodes", "assignments", "modules", "handed", "rotations", "cut_off", "reveals"),
+        _encode_sorted(
+            _without(rest.record, "assignments", "backups", "orphans", "purged", "purging", "transfers")
+        ),
+    )
+
+
+def digest_inputs(resolution: Resolution) -> Inputs:
+    """Return the digests of everything that declarations and slices are built from."""
+    mesh, record = resolution.mesh, resolution.record
+    exported = {name: sha256(encode(each)) for name, each in mesh.nodes.items()}
+    own = {name: sha256() for name in mesh.nodes}
+    links = {name: set(map(node_of, resolution.holders.values())) for name in mesh.nodes}
+    words = {each.as_.encode(): node_of(id_) for id_, each in record.assignments.items()}
+    words |= {name.encode(): name for name in mesh.nodes}
+
+    def named_nodes(row: bytes) -> set[str]:
+        """Return the nodes that any field of a row refers to, by name, ID or identity."""
+        return {words[each] for each in words.keys() & row.translate(_ID_SEPARATORS).split(b'"')}
+
+    digests = {}
+    # Unlike JSON, `repr` distinguishes a module's texts from its lists.
+    modules = {name: _digest_repr(each) for name, each in mesh.modules.items()}
+    for id_, each in mesh.assignments.items():
+        entry = record.of(id_)
+        row = _encode_sorted(
+            (astuple(each), astuple(entry), modules[each.module], record.backups.get(entry.as_))
+        )
+        digests[id_] = (exported if mesh.modules[each.module].provides else own)[each.node]
+        digests[id_].update(row)
+        links[each.node] |= named_nodes(row)
+    for id_, rows in _requirement_rows(resolution):
+        if digest := digests.get(id_) or own.get(node_of(id_)):
+            digest.update(encode(rows))
+    for holder, data in _data_rows(record):
+        nodes = named_nodes(row := _encode_sorted(data))
+        for name in nodes:
+            own[name].update(row)
+            if name != words.get(holder.encode()):
+                links[name] |= nodes
+    coupled = {name for name, each in mesh.modules.items() if _needs_all_consumers(each)}
+    for name, by in {(each.consumer.node, each.by) for each in resolution.bindings.values()}:
+        if provider := mesh.assignments.get(by):
+            links[name].add(provider.node)
+            if provider.module in coupled:
+                links[provider.node].add(name)
+    return Inputs(
+        _digest_repr(_shared_inputs(resolution)),
+        {
+            name: NodeInputs(own[name].digest(), exported[name].digest(), frozenset(links[name]))
+            for name in own
+        },
+    )
+
+
+def _digest_repr(value: object) -> bytes:
+    return sha256(repr(value).encode()).digest()
+
+
+def _requirement_rows(resolution: Resolution) -> Iterator[tuple[str, object]]:
+    """Yield bindings, secrets and requests with their owner's ID, omitting what is hashed elsewhere."""
+    mesh = resolution.mesh
+    for id_, bindings in groupby(resolution.bindings.values(), attrgetter("consumer.id")):
+        written = mesh.modules[mesh.assignments[id_].module].requires
+        yield id_, [(_binding_fields(each), _requirement_row(each, written)) for each in bindings]
+    for secret in resolution.secrets.values():
+        yield secret.assignment, (astuple(secret), secret.handed and mesh.handed.get(secret.handed))
+    for id_ in sorted({*mesh.rotations, *mesh.cut_off, *mesh.reveals}):
+        yield id_, (id_, mesh.rotations.get(id_), mesh.cut_off.get(id_), mesh.reveals.get(id_))
+
+
+def _requirement_row(binding: Binding, written: Mapping[str, Requirement]) -> Requirement | str:
+    """Return the bound requirement, or only its name if it is as `written` in the module."""
+    found = binding.requirement
+    if found.made_as and found.made_as == identity_of(binding.consumer, found.as_word):
+        found = replace(found, made_as=None)  # recording the default name changes nothing
+    return found.name if found == written[found.name] else found
+
+
+def _data_rows(record: Record) -> Iterator[tuple[str, object]]:
+    """Yield the rows that concern several nodes, each with a holder that needs no link to the others."""
+    yield from ((each.node, ("kept", id_, each)) for id_, each in sorted(record.orphans.items()))
+    yield from ((by, (by, each)) for by, purged in sorted(record.purged.items()) for each in purged)
+    yield from (("", row) for row in (*sorted(record.purging.items()), *sorted(record.transfers.items())))
+
+
+def _needs_all_consumers(module: Module) -> bool:
+    """Return whether a provider's own entries, such as the recipients of its secrets, depend on consumers.
+
+    They do if it has `each` files, or serves a secret, login or answer of its own.
+    """
+    parts = [*module.runs, *(part for container in module.runs for part in container.when.values())]
+    texts = (text for provision in module.provides.values() for text in provision.serves.values())
+    served = (module.requires.get(each.requirement) for text in texts for each in references(text))
+    return any(file.each for part in parts for file in part.files.values()) or any(
+        each and each.kind is ProviderKind.MODULE for each in served
+    )
