@@ -7,6 +7,7 @@ output. Only sparta's container is simulated, by the distribution's PostgreSQL o
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import sys
 import tempfile
@@ -46,6 +47,8 @@ def demo(keep: Path | None) -> None:
     finally:
         demo.end()
         click.echo(f"\nEverything is in {folder}: the clone is in mesh/ and the nodes' files are in nodes/.")
+    clone = shlex.quote(str(folder / "mesh"))
+    click.echo(f"To explore the mesh in your browser, run:\n  gitmesh overview --serve --repo {clone}")
 
 
 def _exit_by_signal(number: int, _: object) -> None:

@@ -75,7 +75,7 @@ def explain_choices(resolution: Resolution) -> dict[str, list[Explanation]]:
     return {
         id_: [
             _explain_requirement(resolution, resolution.record, consumer, each, offers, with_fields=False)
-            for each in mesh.modules[consumer.module].requires.values()
+            for each in configured_module(mesh, consumer).requires.values()
         ]
         for id_, consumer in mesh.assignments.items()
         if consumer.module in mesh.modules
