@@ -16,10 +16,11 @@ BROKEN_STATES = (FAILED, DOWN, ROLLED_BACK)
 
 
 class DiagramBox(Struct, frozen=True):
-    """One service, or a labelled group of services."""
+    """One service, or a labelled group of services that `search` finds in a table."""
 
     label: str
     services: Sequence[Service]
+    search: str = ""
 
     @property
     def states(self) -> list[tuple[str, int]]:
@@ -39,7 +40,7 @@ def diagram_boxes(services: Sequence[Service]) -> list[DiagramBox]:
     for each in unhealthy_first(services):
         groups.setdefault(each.id if len(services) <= MAX_BOXES else each.module, []).append(each)
     boxes = [
-        DiagramBox(f"{name} on {len(group)} nodes" if len(group) > 1 else group[0].id, group)
+        DiagramBox(f"{name} on {len(group)} nodes" if len(group) > 1 else group[0].id, group, f"{name}@")
         for name, group in groups.items()
     ]
     if len(boxes) > MAX_BOXES:

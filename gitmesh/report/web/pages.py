@@ -1,6 +1,6 @@
 """Render a snapshot of the mesh as HTML pages with relative links.
 
-The pages never show the values of requirements, because operators may have put a password in one.
+Like a published plan, the pages omit free-text values, because an operator may have put a password in one.
 """
 
 from __future__ import annotations

@@ -43,6 +43,14 @@ function enhance() {
     };
     filterRows(list);
   }
+  for (const group of all("a[data-search]")) {
+    group.onclick = () => {
+      for (const input of all(`${group.hash} input`)) {
+        input.value = group.dataset.search;
+        filterRows(input.closest(".list"));
+      }
+    };
+  }
 }
 
 // Replaces the page, but keeps searches, open sections, the focus and the scroll position.
