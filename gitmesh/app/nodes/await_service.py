@@ -11,7 +11,7 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import ssh_prefix_lookup
 from gitmesh.app.nodes.site import Site, SiteProbe
-from gitmesh.app.nodes.sync_rounds import sync_rounds
+from gitmesh.app.nodes.sync_rounds import is_deployed, sync_rounds
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
@@ -45,8 +45,7 @@ def await_service(
 
 def _node_has_deployed_main(status: MeshStatus, id_: str) -> bool:
     """Return whether main is deployed and the assignment's node has reported that deployment."""
-    deployed = not any(each.subject == MAIN for each in status.conditions)
-    return deployed and any(
+    return is_deployed(status) and any(
         each.node == node_of(id_) and each.has_accepted(status.seq) for each in status.nodes
     )
 

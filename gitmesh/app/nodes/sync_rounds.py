@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Generator, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Hashable, Iterator, Mapping
 from contextlib import closing
 from time import monotonic
 
 from msgspec import Struct
 
 from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.waker import START_DEPLOY, Waker
+from gitmesh.app.nodes.waker import START_DEPLOY, START_NEW_PULL, Waker
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.origin import using_ssh_options
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
-from gitmesh.host.node.enrolment import is_ssh, ssh_destination
+from gitmesh.host.node.enrolment import START_PULL, is_ssh, ssh_destination
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.report.causes import Cause, subject_node
 from gitmesh.report.overview import Overview
@@ -26,6 +26,7 @@ _HOOK_SECONDS = 3
 _MAX_PAUSE_SECONDS = 10
 _NEEDS_VAULT = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROTATING)
 _NEEDS_NO_PULL = (Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING, Reason.AWAITS_TAKE_OVER)
+_Tags = Mapping[str, Hashable]
 
 
 class Round(Struct, frozen=True):
@@ -45,50 +46,68 @@ def sync_rounds(
 ) -> Generator[Round]:
     """Yield at least one round, until `minutes` have passed. `names` limits it to nodes and services.
 
-    Raises the errors of `collect_status`. After the first round, an unreachable origin is retried.
+    `on_waiting` receives the connection problems of each round. Raises the errors of `collect_status`, but
+    retries an origin that becomes unreachable after the first round.
     """
-    began, affected, named = monotonic(), set[str](), set[str]()
     remotes = filter(is_ssh, {clone_origin_url(checkout.folder) or "", checkout.mesh.mailbox})
     with (
         closing(Waker(checkout)) as waker,
         using_ssh_options({url: waker.sharing_options(ssh_destination(url)) for url in remotes}),
     ):
-        status, finished = collect_status(checkout.folder), dict(waker.finished)
+        finished, status = dict(waker.finished), collect_status(checkout.folder)
+        began, affected = monotonic(), set[str]()
         while True:
-            elapsed, causes = monotonic() - began, _relevant_causes(status, names)
-            pause, unreachable = min(1 + elapsed / 20, _MAX_PAUSE_SECONDS), dict(waker.unreachable)
-            for node in sorted(unreachable.keys() - named):
-                on_waiting(f"{node} cannot be reached as root and is left to its timer: {unreachable[node]}")
-            named.update(unreachable)
-            controller, vault = node_of(status.controller), node_of(status.vault)
-            is_deployed = all(each.subject != MAIN for each in status.conditions)
-            tags: dict[str, object] = {controller: START_DEPLOY} if controller else {}
-            active = {each.node for each in status.nodes if each.approved}
-            if is_deployed:
-                affected.update([vault], *(_nodes_of(each, status, checkout) for each in causes))
+            causes, unreachable = _relevant_causes(status, names), dict(waker.unreachable)
+            for node, why in unreachable.items():
+                on_waiting(f"{node} cannot be reached as root and is left to its timer: {why}")
+            if is_deployed(status):
+                affected.update(*(_nodes_of(each, status, checkout) for each in causes))
                 affected.update(each.node for each in Overview(status, ()).about(names).status.nodes)
-                # A pull that began before the vault had run may have missed a new secret.
-                has_sealed = finished.get(vault) == (status.seq, True) or vault in unreachable
-                tags = {node: (status.seq, has_sealed or node == vault) for node in affected & active}
-            awaited = {node for node in tags if finished.get(node) != tags[node]} - named
-            yield Round(status, causes, awaited, unreachable)
-            if elapsed >= 60 * minutes:
+            tags = _required_work(status, affected, finished)
+            awaited = {node for node in tags if finished.get(node) != tags[node]} - unreachable.keys()
+            yield (round_ := Round(status, causes, awaited, unreachable))
+            if (elapsed := monotonic() - began) >= 60 * minutes:
                 return
-            waits = [each for each in causes if each.condition.severity is Severity.WAITING]
-            if is_deployed:
-                if controller and any(each.condition.reason is Reason.AWAITS_ROLLOUT for each in waits):
-                    waker.wake(controller, START_DEPLOY, finished.get(controller), _MAX_PAUSE_SECONDS)
-                due = awaited.union(*(_nodes_of(each, status, checkout) for each in waits)) & active
-                for node in sorted(due, key=lambda node: (node != vault, node)):
-                    waker.wake(node, tag=tags[node], every=pause)
-            elif controller and (checkout.mesh.forge or elapsed >= _HOOK_SECONDS):
-                waker.wake(controller, START_DEPLOY, START_DEPLOY, _MAX_PAUSE_SECONDS)
-            waker.wait(max(pause, 3) if waker.busy else pause)
+            if is_deployed(status) or checkout.mesh.forge or elapsed >= _HOOK_SECONDS:
+                pause = min(1 + elapsed / 20, _MAX_PAUSE_SECONDS)
+                _wake_nodes(waker, round_, tags, checkout, pause)
+                waker.wait(max(pause, 3) if waker.busy else pause)
+            else:
+                waker.wait(0.2)
             try:
                 # In this order, the status includes the reports of all finished pulls.
                 finished, status = dict(waker.finished), collect_status(checkout.folder)
             except RemoteError as error:
                 on_waiting(error.message)
+
+
+def is_deployed(status: MeshStatus) -> bool:
+    """Return whether main has no undeployed changes."""
+    return all(each.subject != MAIN for each in status.conditions)
+
+
+def _required_work(status: MeshStatus, affected: set[str], finished: _Tags) -> _Tags:
+    """Return the tag that each node must finish before its report counts, with the vault's node first."""
+    if not is_deployed(status):
+        return {node_of(status.controller): START_DEPLOY} if status.controller else {}
+    vault, active = node_of(status.vault), {each.node for each in status.nodes if each.approved}
+    # A pull that began before the vault had run may have missed a new secret, so the tag changes then.
+    has_sealed = finished.get(vault) == status.seq
+    nodes = (each for each in (vault, *sorted(affected)) if each in active)
+    return {node: status.seq if node == vault else (status.seq, has_sealed) for node in nodes}
+
+
+def _wake_nodes(waker: Waker, round_: Round, tags: _Tags, checkout: Checkout, pause: float) -> None:
+    """Start the required work, and repeat the work that may end a wait."""
+    status, controller = round_.status, node_of(round_.status.controller)
+    waits = [each for each in round_.causes if each.condition.severity is Severity.WAITING]
+    is_rolling_out = any(each.condition.reason is Reason.AWAITS_ROLLOUT for each in waits)
+    if controller and (not is_deployed(status) or (is_rolling_out and controller not in round_.awaited)):
+        waker.wake(controller, START_DEPLOY, tags.get(controller), _MAX_PAUSE_SECONDS)
+    if is_deployed(status):
+        due = round_.awaited.union(*(_nodes_of(each, status, checkout) for each in waits))
+        for node in (each for each in tags if each in due):
+            waker.wake(node, START_NEW_PULL if node in round_.awaited else START_PULL, tags[node], pause)
 
 
 def _relevant_causes(status: MeshStatus, names: Collection[str]) -> list[Cause]:

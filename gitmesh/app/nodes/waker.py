@@ -18,11 +18,15 @@ from time import monotonic
 from gitmesh.app.nodes.access import HERE, route_in, ssh_settings
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
-from gitmesh.host.node.enrolment import START_PULL
+from gitmesh.host.node.enrolment import SERVICE, START_PULL
 from gitmesh.host.node.programs import last_line
 from gitmesh.repo.git.run import SSH_KEEPALIVE
 
 START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
+START_NEW_PULL = (
+    f'[ "$(systemctl is-active {SERVICE})" != activating ] || systemctl start {SERVICE}; {START_PULL}'
+)
+"""`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
 MAX_CONNECTIONS = 8
 """The nodes that work at once. By default, a git or jump host drops logins beyond ten concurrent ones."""
 _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"'

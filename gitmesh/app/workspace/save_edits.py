@@ -117,11 +117,8 @@ def exposed_input_warnings(checkout: Checkout, inputs: Iterable[Path]) -> list[s
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     """Return the "next:" line after an edit. It adds new files, which `git diff` and `commit -a` skip."""
     added = [path for path, action in actions if action == "added"]
-    if not added:
-        return "next: git diff, gitmesh check, git commit -a, git push && gitmesh sync"
-    return safe(
-        f"next: {stage_command(after, added)}, git diff --staged, gitmesh check, git commit -a, git push && gitmesh sync"
-    )
+    review = f"{stage_command(after, added)}, git diff --staged" if added else "git diff"
+    return safe(f"next: {review}, gitmesh check, git commit -a, git push && gitmesh sync")
 
 
 @contextmanager

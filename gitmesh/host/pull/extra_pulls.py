@@ -19,11 +19,13 @@ _MAX_DELAY_SECONDS = 30
 """A longer delay gains little over the timer."""
 _SLOW_WAITS = (Reason.AWAITS_TAKE_OVER, Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING)
 """Waits for an operator, for other nodes' trial period, or for a worker that starts its own pulls."""
+_CRASHES = (Reason.CONTAINER_ENDED, Reason.START_FAILED)
+"""Failures that a later pull may roll back."""
 
 
 def follow_up_delay(conditions: Iterable[Condition], now: int) -> int | None:
     """Return the seconds until the next pull, a quarter of the newest wait's age, or None for the timer."""
-    waits = (each for each in conditions if each.severity is Severity.WAITING)
+    waits = (each for each in conditions if each.severity is Severity.WAITING or each.reason in _CRASHES)
     delays = (max(1, (now - each.since) // 4) for each in waits if each.reason not in _SLOW_WAITS)
     return min((each for each in delays if each <= _MAX_DELAY_SECONDS), default=None)
 
