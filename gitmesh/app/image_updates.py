@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -14,15 +15,16 @@ from gitmesh.app.nodes.registry_logins import with_logins
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_unavailable
-from gitmesh.images.update import ImageLine, ImageUpdate, image_lines
+from gitmesh.images.update import ImageLine, ImageUpdate, image_lines, set_image
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
 
 _DEFINITION = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/module\.yaml")
-
+_REFERENCE = re.compile(r"(?!sha256:)(?:([^@\s]+):)?(\w[\w.-]{0,127})(?:@(sha256:[0-9a-f]{64}))?", re.ASCII)
 
 Lookup = Callable[[ImageLine, Mesh], ImageUpdate]
 
@@ -43,10 +45,10 @@ def open_for_images(repo: Path | None) -> Checkout:
 
 
 def look_up_images(
-    checkout: Checkout, modules: Sequence[str], lookup: Lookup, on_progress: Callable[[str], None]
+    checkout: Checkout, lines: Sequence[ImageLine], lookup: Lookup, on_progress: Callable[[str], None]
 ) -> ImageLookups:
-    """Run `lookup` in parallel for each image of `modules` (default: all). Raises CommandError."""
-    lines, mesh = list(_module_images(checkout, modules)), with_logins(checkout)
+    """Run `lookup` in parallel for each image. Raises CommandError."""
+    mesh = with_logins(checkout)
     if why := why_unavailable():
         raise CommandError(f"cannot query registries: {why}", "sudo apt-get install skopeo")
     found, pool = ImageLookups(), ThreadPoolExecutor(MAX_PARALLEL_QUERIES)
@@ -63,17 +65,38 @@ def look_up_images(
     return found
 
 
-def _module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
+def select_for_tag(
+    checkout: Checkout, module: str, reference: str, containers: Sequence[str]
+) -> tuple[list[ImageLine], Lookup]:
+    """Return the images that `[REPOSITORY:]TAG[@DIGEST]` replaces, and their lookup. Raises CommandError."""
+    parsed = _REFERENCE.fullmatch(reference)
+    if parsed is None:
+        raise UsageError(f"`{reference}` is not an image tag\nuse the form [REPOSITORY:]TAG[@sha256:DIGEST]")
+    name, tag, digest = parsed.groups()
+    known = list(module_images(checkout, [module]))
+    lines = [
+        each
+        for each in known
+        if not containers or each.keys[1] in containers
+        if not name or each.repository == repository(f"{name}:{tag}")
+    ]
+    table = "".join(f"\n  {each.keys[1]}: {each.repository}:{each.tag}" for each in known)
+    if not lines or {*containers} - {each.keys[1] for each in lines}:
+        raise UsageError(f"`{module}` defines no such image or container; available:{table or ' none'}")
+    # Different tags of one repository may be variants, such as 1.0-web and 1.0-worker.
+    if not containers and len({(each.repository, each.tag) for each in lines}) > 1:
+        how = "pass --container" if name else "pass REPOSITORY:TAG or --container"
+        raise UsageError(f"`{module}` uses several images:{table}\n{how}")
+    return lines, partial(set_image, tag=tag, digest=digest)
+
+
+def module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
     """Yield the images of `modules`, or all images that the mesh itself defines. Raises CommandError."""
     defined = {found[1]: path for path in checkout.files if (found := _DEFINITION.fullmatch(path))}
     for name in dict.fromkeys(modules or defined):
         if name not in defined:
             if re.fullmatch(r"v?[0-9]+(?:\..*)?", name):
-                raise UsageError(
-                    "expected a module name, not a version\n"
-                    "to use a specific tag, set it in the module and pin the image",
-                    "gitmesh image pin MODULE",
-                )
+                raise UsageError("expected a module name, not a version", "gitmesh image set MODULE TAG")
             # Users often pass an assignment (`gitea@athens`) or an image (`gitea/gitea:1.24`).
             meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
             raise UsageError(f"unknown module `{name}`{did_you_mean(meant, list(defined))}")

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from gitmesh.core.model.image_versions import ends_in_commit
+
 _TAG = re.compile(r"([^0-9]*)([0-9]+(?:\.[0-9]+)*)([-_].*?)??(?:(-ls|-r)([0-9]+))?")
 """Prefix, version, variant, and a LinuxServer or Bitnami build number."""
 
@@ -22,11 +24,16 @@ class TagVersion(Struct, frozen=True, order=True):
 def parse(tag: str) -> TagVersion | None:
     """Parse a version tag. Return None for tags such as `latest`, `18beta1` or a commit id."""
     found = _TAG.fullmatch(tag)
-    if found is None:
+    if found is None or ends_in_commit(tag[: found.end(2)]):
         return None
     before, numbers, after, counter, build = found.groups("")
     # Otherwise the suffix may be another program's version, as in `17-3` or `3.9.9-temurin-17`.
-    if numbers.count(".") > 1 and not counter and re.fullmatch("-[0-9]+", after):
+    if (
+        numbers.count(".") > 1
+        and not counter
+        and re.fullmatch("-[0-9]+", after)
+        and not ends_in_commit(after)
+    ):
         after, counter, build = "", "-", after[1:]
     return TagVersion(tuple(map(int, numbers.split("."))), int(build or 0), (before, after, counter))
 

@@ -125,6 +125,14 @@ def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     return _update_to_tag(line, line.tag, mesh)
 
 
+def set_image(line: ImageLine, mesh: Mesh, *, tag: str, digest: str | None) -> ImageUpdate:
+    """Return an update to `tag`, which must have `digest` if one is given. Raises `RegistryError`."""
+    update = _update_to_tag(line, tag, mesh)
+    if digest not in (None, update.digest):
+        raise RegistryError(f"{line.repository}:{tag} has the digest {update.digest}, not {digest}")
+    return update
+
+
 def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
     """Return an update to the newest tag, across major versions if `major`. Raises `RegistryError`."""
     known = registry.tags(line.repository, mesh.registries) if tags.parse(line.tag) else []

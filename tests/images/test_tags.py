@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from gitmesh.core.model.image_versions import is_downgrade
 from gitmesh.images.tags import major_numbers, newest
 from tests.real import PROJECT
 
@@ -31,3 +32,15 @@ def test_numeric_suffix_of_full_version_is_build_number():
     tags = ["6.5.0-3", "6.5.0-12", "6.5.1", "17-4", "3.9.9-temurin-21"]
     assert newest("6.4.1-45", tags, 1) == "6.5.0-12"
     assert [newest(tag, tags, 0) for tag in ("17-3", "3.9.9-temurin-17")] == ["17-3", "3.9.9-temurin-17"]
+
+
+@pytest.mark.parametrize("form", ["{}", "sha-{}", "main-{}", "1.4.0-{}", "g{}", "a{:.6}", "sha-{:.5}"])
+def test_commit_hashes_are_not_ordered(form):
+    pinned, other = form.format("4821907"), form.format("9310452")
+    assert newest(pinned, [other], 0) == pinned
+    assert not is_downgrade(f"app:{other}", f"app:{pinned}")
+
+
+def test_dates_are_ordered_and_hashes_are_not_build_numbers():
+    assert newest("bookworm-20240101", ["bookworm-20250203"], 0) == "bookworm-20250203"
+    assert newest("1.4.0-2", ["1.4.0-3", "1.4.0-9310452"], 0) == "1.4.0-3"

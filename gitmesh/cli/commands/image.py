@@ -15,7 +15,9 @@ from gitmesh.app.image_updates import (
     ImageLookups,
     Lookup,
     look_up_images,
+    module_images,
     open_for_images,
+    select_for_tag,
     updated_definitions,
 )
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
@@ -82,14 +84,53 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
     _run_lookups(repo, modules, partial(update_image, major=major), form, writes=True)
 
 
+@image.command("set", epilog="Example: gitmesh image set notes 1.4.2")
+@click.argument("module", shell_complete=completers.modules)
+@click.argument("tag")
+@click.option(
+    "--container",
+    "containers",
+    metavar="NAME",
+    multiple=True,
+    help="Change only this container or job. Can be repeated.",
+)
+@pr_option
+@repo_option
+@format_option
+def set_tag(module: str, tag: str, containers: tuple[str, ...], repo: Path | None, form: str) -> None:
+    """Pin a module's image to an exact tag and its digest.
+
+    Changes every container and job that uses the image. If the module uses several images, write TAG as
+    REPOSITORY:TAG or pass --container. Append @sha256:DIGEST to fail unless the tag has that digest.
+    """
+    with report_errors_as(form):
+        before = open_for_images(repo)
+        lines, lookup = select_for_tag(before, module, tag, containers)
+    _report_lookups(before, lines, lookup, form, modules=[module], writes=True)
+
+
 def _run_lookups(
     repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool
 ) -> None:
-    """Look up and print the modules' images, saving updates if `writes`. Exit with 1 if a lookup fails."""
     with report_errors_as(form):
         before = open_for_images(repo)
+        lines = list(module_images(before, modules))
+    _report_lookups(before, lines, lookup, form, modules=modules, writes=writes)
+
+
+def _report_lookups(
+    before: Checkout,
+    lines: Sequence[ImageLine],
+    lookup: Lookup,
+    form: str,
+    *,
+    modules: Sequence[str],
+    writes: bool,
+) -> None:
+    """Look up and print the images, saving updates if `writes`. Exit with 1 if a lookup fails."""
+    with report_errors_as(form):
         with progress_line() as on_progress:
-            found = look_up_images(before, modules, lookup, on_progress)
+            found = look_up_images(before, lines, lookup, on_progress)
         changes = updated_definitions(before, found) if writes else {}
         write_changes(before, changes)
     after = before.with_files(changes)

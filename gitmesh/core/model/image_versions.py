@@ -16,6 +16,20 @@ _BASE = re.compile(r"-(alpine|buster|bullseye|bookworm|trixie|forky)(?=$|[-_.0-9
 """The base distribution in a tag, as in `17.6-alpine3.22`. Plain tags are Debian."""
 _REPORTED_VERSION = re.compile(r"(?:[0-9]+:)?([0-9]+(?:\.[0-9]+)*)")
 """A version with an optional Debian epoch: `1:11.8.3+maria~ubu2404`."""
+_COMMIT = re.compile(r"(?:sha|git|commit)[-_.]?[0-9a-f]+|g?[0-9a-f]{7,}")
+_DATE = re.compile(r"20[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][0-9]|3[01])[0-9]{0,6}")
+
+
+def ends_in_commit(text: str) -> bool:
+    """Return whether a part of a tag ends in a commit hash, which has no order even if it is all digits."""
+    words = re.split("[-_]", text)
+    labelled = words[1:] and _COMMIT.fullmatch("-".join(words[-2:]))
+    return bool(labelled or (_COMMIT.fullmatch(words[-1]) and not _DATE.fullmatch(words[-1])))
+
+
+def _leading_version(image: str) -> re.Match[str] | None:
+    found = _VERSION.match(tag_of(image))
+    return None if found is None or ends_in_commit(found[0]) else found
 
 
 def tag_of(image: str) -> str:
@@ -25,7 +39,7 @@ def tag_of(image: str) -> str:
 
 def major_of(image: str) -> str | None:
     """Return the major version in the image's tag, or None."""
-    found = _VERSION.match(tag_of(image))
+    found = _leading_version(image)
     return None if found is None else found[1].partition(".")[0]
 
 
@@ -78,7 +92,7 @@ def repository(image: str) -> str:
 
 def is_downgrade(old: str, new: str) -> bool:
     """Return whether the tags show that `new` is an earlier version of the image `old`."""
-    old_match, new_match = (_VERSION.match(tag_of(each)) for each in (old, new))
+    old_match, new_match = map(_leading_version, (old, new))
     return bool(
         old_match
         and new_match

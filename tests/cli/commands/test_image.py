@@ -1,8 +1,12 @@
 """`gitmesh image`, with skopeo and a real registry as the mirror of all others."""
 
 import json
+import os
 import re
 import shutil
+import subprocess
+import sys
+from pathlib import Path
 
 import jsonschema
 import pytest
@@ -13,8 +17,9 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from tests.catalogue.test_vendor import vendor
 from tests.cli.mesh_setup import file_contents, gitmesh
-from tests.cli.small_mesh import commit, write_mesh
+from tests.cli.small_mesh import commit, git, write_mesh
 from tests.images.local_registry import serving
+from tests.recipe_runner import sections
 
 pytestmark = pytest.mark.real
 NOTES = "module: notes\r\ncontainers:\r\n  app:\r\n    image: 'example/notes{}'  # ours\r\n"
@@ -188,3 +193,36 @@ def test_update_reports_volume_user_and_port_changes(mesh, registry):
         each for each in run("image", "update", "notes").splitlines() if "the new image" in each
     )
     assert "/uploads" in volume and "`app`" in user and "may still be set to 80;" in port
+
+
+def write_web_and_worker(mesh):
+    file = write_notes_module(mesh, f":1.0@sha256:{'0' * 64}")
+    for name, image in (("worker", "example/notes:1.0"), ("cache", "redis:8")):
+        edit(file, ["containers", name], {"image": f"{image}@sha256:{'0' * 64}"})
+    return file
+
+
+def test_set_changes_only_the_selected_images(mesh, registry):
+    file, digest = write_web_and_worker(mesh), registry.push("example/notes:1.1")
+    before = file_contents(mesh)
+    for tag, code in (("1.1", 2), ("other:1.1", 2), ("a b", 2), (f"example/notes:1.1@sha256:{'1' * 64}", 1)):
+        run("image", "set", "notes", tag, code=code)
+    assert file_contents(mesh) == before
+    run("image", "set", "notes", f"1.1@{digest}", "--container", "worker")
+    assert file.read_text().count(digest) == 1
+
+
+def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
+    write_web_and_worker(mesh)
+    digest = registry.push("example/notes:1.1")
+    registry.push("example/notes:1.2")
+    commit(mesh)
+    git(tmp_path, "clone", "--bare", "mesh", "origin.git")
+    origin, (recipe,) = tmp_path / "origin.git", sections("how-to/deploy-from-ci.md")["Commit the new image"]
+    for number, (tag, code) in enumerate((("missing", 1), ("1.1", 0), ("1.1", 0))):
+        (job := tmp_path / f"job{number}").mkdir()
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        variables = os.environ | {"PATH": path, "MESH_URL": str(origin), "IMAGE": f"example/notes:{tag}"}
+        assert subprocess.run(["sh", "-c", recipe], cwd=job, env=variables).returncode == code
+    assert git(origin, "rev-list", "--count", "main") == "2"
+    assert git(origin, "show", "main:modules/notes/module.yaml").count(f"notes:1.1@{digest}") == 2
