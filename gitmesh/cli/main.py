@@ -57,6 +57,7 @@ COMMANDS = {
         "audit": "gitmesh.cli.commands.audit:audit",
     },
     "Operate services and data": {
+        "exec": "gitmesh.cli.commands.exec:exec_",
         "restart": "gitmesh.cli.commands.restart:restart",
         "move": "gitmesh.cli.commands.move:move",
         "backup": "gitmesh.cli.commands.backup:backup",
@@ -110,6 +111,7 @@ KEEP_PRIVATE = frozenset(
         "reveal",
         "add",
         "show",
+        "exec",
         "restart",
         "backup",
         "node",
@@ -120,6 +122,7 @@ KEEP_PRIVATE = frozenset(
 _IMPORT_PATHS = {name: where for commands in COMMANDS.values() for name, where in commands.items()}
 
 
+_DATABASE = ("to open a service's database", "gitmesh exec NAME --db")
 _LIST = ("to list services", "gitmesh list")
 _REMOVE = ("to remove a service", "gitmesh unassign MODULE NODE")
 _SECRETS = (
@@ -133,13 +136,17 @@ _UPGRADE = (
 )
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "delete": [_REMOVE],
+    "env": [("to set an environment variable", "gitmesh set MODULE@NODE env.NAME VALUE")],
     "ls": [_LIST],
+    "mysql": [_DATABASE],
     "ps": [_LIST],
+    "psql": [_DATABASE],
     "remove": [_REMOVE],
     "rm": [_REMOVE],
     "rollback": [("to roll back, run `git revert` and push", "see docs/how-to/rollback.md")],
     "secret": _SECRETS,
     "secrets": _SECRETS,
+    "shell": [("to open a shell in a container", "gitmesh exec NAME")],
     "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
     "update": _UPGRADE,
     "upgrade": _UPGRADE,

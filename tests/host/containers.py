@@ -38,8 +38,9 @@ class Podman:
         kept: Mapping[Path, str] | None = None,
         environment: Mapping[str, str] | None = None,
         options: Sequence[str] = (),
+        network: str = "none",
     ) -> None:
-        """Start a container with the host's /usr, as user 1001 and without a network.
+        """Start a container with the host's /usr, as user 1001 and by default without a network.
 
         `kept` lists writable mounts and `mounts` lists read-only mounts.
         """
@@ -52,7 +53,7 @@ class Podman:
         volumes = [f"--volume={where}:{path}:ro" for where, path in shared.items()]
         volumes += [f"--volume={where}:{path}" for where, path in (kept or {}).items()]
         given = [f"--env={variable}={value}" for variable, value in (environment or {}).items()]
-        options = ("--init", "--network=none", "--user=1001:1001", *volumes, *given, *options)
+        options = ("--init", f"--network={network}", "--user=1001:1001", *volumes, *given, *options)
         self.run("run", "--detach", f"--name={name}", *options, "--rootfs", str(root), *program)
 
     def end(self) -> None:

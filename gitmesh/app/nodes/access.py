@@ -233,16 +233,21 @@ def root_command_line(arguments: Sequence[str]) -> str:
     return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
 
 
-def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None = None) -> int:
-    """Run gitmesh as root over SSH and return its exit code. Raises `CommandError` if it cannot start.
+def run_over_ssh(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None = None) -> int:
+    """Run gitmesh as root over SSH, and return the exit code of ssh without interpreting it.
 
     The command inherits this process's streams, unless `stdin` replaces the input.
     """
-    host, command, remote_command = route.host, arguments[0], root_command_line(arguments)
+    remote_command = root_command_line(arguments)
     # A terminal lets sudo prompt and Ctrl-C stop `logs --follow`. A pipe must receive unmodified bytes.
     terminal = ["-t", "-o", "LogLevel=ERROR"] if (stdin or sys.stdin).isatty() and sys.stdout.isatty() else []
     with missing_ssh_errors():
-        code = subprocess.run([*route.ssh(*terminal), remote_command], stdin=stdin, check=False).returncode
+        return subprocess.run([*route.ssh(*terminal), remote_command], stdin=stdin, check=False).returncode
+
+
+def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None = None) -> int:
+    """Run gitmesh like `run_over_ssh`, but raise `CommandError` if it cannot start."""
+    host, command, code = route.host, arguments[0], run_over_ssh(route, arguments, stdin)
     if code == _SSH_FAILED:
         raise CommandError(f"cannot connect to {host} over SSH", f"gitmesh {command} … --on USER@ADDRESS")
     if code == _NOT_FOUND:

@@ -1,4 +1,4 @@
-"""`show`, `logs`, `restart`, `reveal --now` and `what-if`. See `tests/lab` for real machines."""
+"""`list`, `exec`, `show`, `logs`, `restart`, `reveal --now` and `what-if`."""
 
 from __future__ import annotations
 
@@ -51,6 +51,8 @@ def test_show_masks_secrets(world: World) -> None:
         ("show gieta", 2, "did you mean `gitea`?"),
         ("logs gitea@sparta", 2, "this machine, which is athens"),
         ("logs gitea --container web", 2, "available: gitea, first-start"),
+        ("exec gitea --container web", 2, "one of: gitea"),
+        ("exec gitea --db", 2, "sparta"),
         ("restart gitea", 1, "has never been started"),
         ("reveal gitea@athens.admin --now --stdout", 2, "no vault runs on this node"),
         ("reveal gitea@athens.admin --now", 2, "not a terminal"),
@@ -89,6 +91,8 @@ def test_reveal_now_prints_and_logs_access(world: World, monkeypatch) -> None:
             "athens",
             "logs --on=. '--since=$(x) 1h' --follow --format=text -- gitea@athens",
         ),
+        ("exec gitea -- ls -l -- '' '$(x) y'", "athens", "exec --on=. -- gitea@athens ls -l -- '' '$(x) y'"),
+        ("exec gitea --db -- -c 'a;'", "sparta", "exec --on=. --db -- gitea@athens.database -c 'a;'"),
         ("restart a@b --on ada@host", "ada@host", "restart --on=. --format=text -- a@b"),
         ("reveal a@b.c --now --stdout", "delphi", "reveal --on=. --now --stdout -- a@b.c"),
     ],
@@ -107,8 +111,23 @@ def test_arguments_are_forwarded_intact_over_ssh(
         (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    assert gitmesh(*shlex.split(typed), "--repo", world.mesh).exit_code == 7
+    monkeypatch.chdir(world.mesh)
+    assert gitmesh(*shlex.split(typed)).exit_code == 7
     assert (tmp_path / "said").read_text().splitlines() == [host, *shlex.split(there)]
+
+
+def test_list_and_status_show_urls(settled: World) -> None:
+    def read(*filters: str):
+        return validated_json("list", gitmesh("list", *filters, "--repo", settled.mesh, "--format=json"))
+
+    (gitea,) = read("athens")["services"]
+    assert (gitea["id"], gitea["urls"]) == ("gitea@athens", ["https://git.example.org"])
+    assert f":{gitea['version']}@" in gitea["images"]["gitea"]
+    status = json.loads(gitmesh("status", "athens", "--repo", settled.mesh, "--format=json").stdout)
+    assert status["nodes"][0]["assignments"]["gitea@athens"]["urls"] == gitea["urls"]
+    healthy = {each["module"] for each in read("--state=healthy")["services"]}
+    assert "gitmesh-vault" in healthy and "postgres" not in healthy  # its server does not respond
+    assert gitmesh("list", "--state=fine").exit_code == 2
 
 
 # --- what if -------------------------------------------------------------------------------------------

@@ -1,0 +1,56 @@
+"""`gitmesh exec`: run a shell, a command or a database client for a service."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import click
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.nodes.access import HERE, Target, run_over_ssh
+from gitmesh.cli.node_options import assignment_options
+from gitmesh.cli.output.prompts import is_interactive
+
+
+@click.command("exec", epilog="Example: gitmesh exec gitea -- gitea admin user list")
+@assignment_options
+@click.argument("command", nargs=-1, metavar="[-- COMMAND]")
+@click.option("--db", is_flag=True, help="Open the service's PostgreSQL, MariaDB or Redis client.")
+@click.option("--user", "-u", metavar="USER", help="Run as this user or UID. Default: the container's user.")
+def exec_(
+    name: str,
+    command: tuple[str, ...],
+    container: str | None,
+    on: str | None,
+    repo: Path | None,
+    credentials: Path | None,
+    root: Path,
+    db: bool,
+    user: str | None,
+) -> None:
+    """Open a shell or database client, or run a command.
+
+    NAME is a module or assignment. Without COMMAND, starts bash or sh in its container. From another machine,
+    connects to the node with your SSH login. Standard input is passed on, and the command gets a terminal if
+    both input and output are terminals.
+
+    With --db, signs in to the service's database with the service's own login, on the node of the database
+    server. Arguments after `--` go to psql, mariadb or redis-cli. If the service has several databases, add
+    the requirement to NAME, as in `nextcloud.cache`.
+
+    Exits with the command's exit code, or 255 if SSH fails.
+    """
+    from gitmesh.app.nodes.exec import exec_in_service, locate_database_server, open_database
+
+    if db and (container or user):
+        raise UsageError("--db cannot be combined with --container or --user")
+    target = (locate_database_server if db else Target.of)(name, on, root, repo, credentials)
+    if target.route.host != HERE:
+        options = ("--db" * db, container and f"--container={container}", user and f"--user={user}")
+        sys.exit(run_over_ssh(target.route, ["exec", *filter(None, options), "--", target.name, *command]))
+    if db:
+        sys.exit(open_database(root, target.name, command, terminal=is_interactive()))
+    sys.exit(
+        exec_in_service(root, target.name, command, container=container, user=user, terminal=is_interactive())
+    )

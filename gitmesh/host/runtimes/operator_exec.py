@@ -1,0 +1,71 @@
+"""Run an operator's command, shell or database client in a running container."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from gitmesh.host.fill.holes import parse_owner
+from gitmesh.host.runtimes.container_exec import enter_container
+from gitmesh.trust.secret import Secret
+
+_SHELL = ("sh", "-c", 'exec "$(command -v bash || echo sh)"')
+CLIENTS = {
+    "postgres": "PGPASSWORD=$password PGHOST=127.0.0.1 PGPORT=$port PGUSER=$user PGDATABASE=$name exec psql",
+    "mariadb": 'MYSQL_PWD=$password exec "$(command -v mariadb || echo mysql)" '
+    '--host=127.0.0.1 --port="$port" --user="$user" --database="$name"',
+    "redis": 'REDISCLI_AUTH=$password exec "$(command -v valkey-cli || echo redis-cli)" '
+    '-h 127.0.0.1 -p "$port" --user "$user" -n "$name"',
+}
+"""The shell command that starts each adapter's client in the container of its server."""
+_READ_LOGIN = 'password=$(cat "$1") port=$2 user=$3 name=$4; rm -f "$1"; shift 4'
+
+
+class DatabaseLogin(Struct, frozen=True):
+    """How to sign in from inside the server's container. For Redis, `database` is a number."""
+
+    adapter: str
+    port: int
+    user: str
+    password: Secret
+    database: str
+
+
+def run_in_container(container: str, command: Sequence[str], user: str | None, *, terminal: bool) -> int:
+    """Run `command`, or else a shell, on this process's streams. Raises `NotRunningError`."""
+    with enter_container(container):
+        return _podman_exec(container, command or _SHELL, user, terminal)
+
+
+def run_database_client(
+    container: str, user: str, login: DatabaseLogin, arguments: Sequence[str], *, terminal: bool
+) -> int:
+    """Run the client as `user`, a `UID:GID`, and return its exit code. Raises `NotRunningError`.
+
+    The password travels in a file in the container's memory. Standard input belongs to the operator,
+    arguments are public, and podman stores the environment of an exec session on disk.
+    """
+    with enter_container(container) as inside:
+        file = f"{inside.memory}/gitmesh-login.{os.getpid()}"
+        script = f'{_READ_LOGIN}; {CLIENTS[login.adapter]} "$@"'
+        command = ["sh", "-c", script, "sh", file, str(login.port), login.user, login.database, *arguments]
+        try:
+            inside.root.write(file, login.password.reveal(), 0o400, parse_owner(user))
+            return _podman_exec(container, command, user, terminal)
+        finally:
+            inside.root.remove(file)
+
+
+def _podman_exec(container: str, command: Sequence[str], user: str | None, terminal: bool) -> int:
+    # Podman's default detach sequence would swallow Ctrl-P, both as a key and as a byte of piped data.
+    options = [
+        "--interactive",
+        "--detach-keys=",
+        *["--tty"] * terminal,
+        *([f"--user={user}"] if user else []),
+    ]
+    code = subprocess.run(["podman", "exec", *options, container, *command], check=False).returncode
+    return code if code >= 0 else 128 - code
