@@ -95,6 +95,8 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
     edits = {
         "value": lambda: app["values"].update({"web.name": f"w{number}.example.org"}),
         "shared value": lambda: files.update({"values/app.yaml": {"labels": {"big": {"workers": number}}}}),
+        "setting": lambda: toggle(app["values"], "env.EXTRA", "x"),
+        "shared setting": lambda: files.update({"values/app.yaml": {"mesh": {"env.EXTRA": f"x{number}"}}}),
         "label": lambda: toggle(node, "labels", ["big"]),
         "assign": lambda: files.setdefault(target, app_file(random)),
         "unassign": lambda: files.pop(path) if "/n4/" not in path else None,

@@ -93,7 +93,7 @@ def _hide_resolver_state(resolution: Resolution) -> Resolution:
     """Remove fields that change often and that only the resolver reads. A builder that uses one fails."""
     return replace(
         _without(resolution, "ports", "taken_up"),
-        mesh=_without(resolution.mesh, "values", "purges", "dropped_in", "overrides", "catalogues"),
+        mesh=_without(resolution.mesh, "purges", "dropped_in", "overrides", "catalogues"),
         record=_without(resolution.record, "unassigned", "next_orphan", "next_transfer", "restored"),
     )
 
@@ -107,7 +107,17 @@ def _shared_inputs(resolution: Resolution) -> tuple[object, ...]:
     rest = _hide_resolver_state(resolution)
     return (
         _without(rest, "mesh", "record", "bindings", "secrets"),
-        _without(rest.mesh, "nodes", "assignments", "modules", "handed", "rotations", "cut_off", "reveals"),
+        _without(
+            rest.mesh,
+            "nodes",
+            "assignments",
+            "modules",
+            "values",
+            "handed",
+            "rotations",
+            "cut_off",
+            "reveals",
+        ),
         _encode_sorted(
             _without(rest.record, "assignments", "backups", "orphans", "purged", "purging", "transfers")
         ),
@@ -129,7 +139,7 @@ def digest_inputs(resolution: Resolution) -> Inputs:
 
     digests = {}
     # Unlike JSON, `repr` distinguishes a module's texts from its lists.
-    modules = {name: _digest_repr(each) for name, each in mesh.modules.items()}
+    modules = {name: _digest_repr((each, mesh.values.get(name))) for name, each in mesh.modules.items()}
     for id_, each in mesh.assignments.items():
         entry = record.of(id_)
         row = _encode_sorted(
@@ -183,7 +193,7 @@ def _requirement_row(binding: Binding, written: Mapping[str, Requirement]) -> Re
     found = binding.requirement
     if found.made_as and found.made_as == identity_of(binding.consumer, found.as_word):
         found = replace(found, made_as=None)  # recording the default name changes nothing
-    return found.name if found == written[found.name] else found
+    return found.name if found == written.get(found.name) else found
 
 
 def _data_rows(record: Record) -> Iterator[tuple[str, object]]:
