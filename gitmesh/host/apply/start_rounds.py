@@ -37,7 +37,7 @@ def start_in_rounds(assignments: Sequence[Startable]) -> None:
             if each.to_start:
                 waiting.append(each)
         if waiting and before == sum(len(each.to_start) for each in waiting):
-            time.sleep(0.2)
+            time.sleep(0.25)
             seconds_left -= time.monotonic() - began
     for each in waiting:
         each.start(patient=False)
