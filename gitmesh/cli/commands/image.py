@@ -145,7 +145,7 @@ def _report_lookups(
             click.echo(f"wrote {path}")
         if changes:
             click.echo(f"\n{_render_outcome(before, after)}", nl=False)
-            print_commit_hint("next: git diff, gitmesh check")
+            print_commit_hint("next: git diff, gitmesh check, git commit -a, git push && gitmesh sync")
         else:
             report_unreadable_files(after)
     if found.errors:
