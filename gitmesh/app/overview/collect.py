@@ -25,7 +25,6 @@ from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.transport import RepoError, fetch
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
-from gitmesh.repo.yaml.cache import Cache
 from gitmesh.report.overview import Overview
 from gitmesh.report.web.model import DeployedChange, MeshSnapshot
 from gitmesh.trust.documents import WHOLE_REF
@@ -141,5 +140,5 @@ class _HistoryReader:
         if commit not in self.meshes:
             checkout, files = self.published.checkout, open_tree(self.origin.cache, commit).files
             same = files == checkout.files
-            self.meshes[commit] = checkout.mesh if same else load(files, Cache.of(checkout.folder))[0]
+            self.meshes[commit] = checkout.mesh if same else load(files, checkout.cache)[0]
         return self.meshes[commit]
