@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh.core.model.rotation import Slot
 from gitmesh.trust.counters import NEVER_SEEN, HighWaterMark
@@ -16,16 +17,16 @@ from gitmesh.trust.document_bytes import read_signed
 from gitmesh.trust.documents import Confirm, SecretKind
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SealingKey
-from gitmesh.trust.seal import OpenedConfirms, open_confirms
+from gitmesh.trust.seal import OpenedConfirms
+from gitmesh.trust.shortcuts import fingerprint
 from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex
 from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT
 from gitmesh.trust.witness import is_held
 from gitmesh.vault.approved_secrets import ApprovedSecrets
+from gitmesh.vault.idle import SeenConfirms
 from gitmesh.vault.mailbox import BACKUP, CONFIRMS, REVEAL, SEALED, Mailbox
 from gitmesh.vault.state import VaultState
 
-_MAX_CONFIRMS_BYTES = 8 << 20
-"""The maximum size of a node's confirmations file, matching the limit in `trust.seal`."""
 _MAX_VERSION_LEAD = 1000
 """How far a claimed version may exceed the known one. A larger claim is false, and accepting it could exhaust
 the version numbers."""
@@ -47,7 +48,7 @@ class IncomingConfirms(Struct):
     - `confirmed`: the latest confirmation, and so the version seen, by secret and node.
     - `signed`: the highest version in an index signed by one of this mesh's vaults, by secret.
     - `held`: the values of nodes that reject the vault's value as older, by secret and node.
-    - `marks`: the newest confirmations document of each node.
+    - `marks`: the newest confirmations document of each node. `seen` describes its content, by ref.
     - `published`: the files in each node's `sealed` ref, with the index if this vault signed it.
     """
 
@@ -56,6 +57,7 @@ class IncomingConfirms(Struct):
     issued: dict[str, IssuedValue] = field(default_factory=dict)
     held: dict[str, dict[str, Confirm]] = field(default_factory=dict)
     marks: dict[str, HighWaterMark] = field(default_factory=dict)
+    seen: dict[str, SeenConfirms] = field(default_factory=dict)
     published: dict[str, tuple[dict[str, bytes], VaultIndex | None]] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
 
@@ -91,9 +93,8 @@ def fetch_confirms(
         commit = commits.get(f"{CONFIRMS}{node}")
         if commit is None:
             continue
-        blob = mailbox.file(f"{CONFIRMS}{node}", commit, "confirms.json", _MAX_CONFIRMS_BYTES)
         try:
-            opened = open_confirms(blob or b"", nodes[node], approved_secrets.mesh, key)
+            opened = mailbox.open_confirms(commit, nodes[node], approved_secrets.mesh, key)
             mark = HighWaterMark(opened.document.seq, opened.digest, opened.document.epoch)
             incoming.marks[node] = incoming.marks.get(node, NEVER_SEEN).advance(
                 mark, f"confirmations from {node}"
@@ -114,6 +115,8 @@ def fetch_confirms(
             }.get(error.why, "")
             incoming.remarks.append(f"{node}: {error.message}{hint}")
             continue
+        sender = replace(nodes[node], grants={}, answers_from={}, secrets={}, left=None)
+        incoming.seen[f"{CONFIRMS}{node}"] = SeenConfirms(sender, mark.seq, fingerprint(opened.confirms))
         _record_confirms(opened, node, approved_secrets, state, incoming)
     return incoming
 

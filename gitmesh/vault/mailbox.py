@@ -5,13 +5,22 @@ A ref that cannot be fetched or has anything but regular files is reported and d
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct, field
 
-from gitmesh.repo.git.objects import MalformedCommitError, read_file, read_files, set_refs, write_commit
+from gitmesh.core.model import size_limits
+from gitmesh.repo.git.objects import (
+    SYNC_EACH,
+    MalformedCommitError,
+    read_file,
+    read_files,
+    set_refs,
+    write_commit,
+)
 from gitmesh.repo.git.transport import (
     Access,
     DamagedRepoError,
@@ -23,6 +32,9 @@ from gitmesh.repo.git.transport import (
     remote_refs,
     up_to_date_refs,
 )
+from gitmesh.trust.documents import Slice
+from gitmesh.trust.keys import SealingKey
+from gitmesh.trust.seal import OpenedConfirms, open_confirms
 
 CONFIRMS, SEALED = (f"refs/gitmesh/{each}/" for each in ("confirms", "sealed"))
 BACKUP, REVEAL = "refs/gitmesh/backup", "refs/gitmesh/reveal"
@@ -36,7 +48,7 @@ _FETCH_LIMITS = ResourceLimits(seconds=60, file=64 << 20)
 
 
 class Mailbox(Struct):
-    """The mailbox at `url`, with the commit of each ref as `listed` on connection.
+    """The mailbox at `url`, with the commit of each ref as `listed` on connection or pushed since.
 
     `remarks` describe ignored content. `failed` means that a fetch or push failed and the next run should
     retry.
@@ -109,23 +121,34 @@ class Mailbox(Struct):
             self.remarks.append(f"{ref}: {error.message}")
             return {}
 
+    def open_confirms(self, commit: str, sender: Slice, mesh: str, key: SealingKey) -> OpenedConfirms:
+        """Verify and decrypt a node's fetched confirmations. Raises `VerificationError`."""
+        blob = self.file(f"{CONFIRMS}{sender.node}", commit, "confirms.json", size_limits.FILE)
+        return open_confirms(blob or b"", sender, mesh, key)
+
     def put(self, refs: Mapping[str, Mapping[str, bytes] | None], now: int) -> None:
         """Force-push each ref as a single commit of its files, or delete it for None. Raises `RepoError`."""
-        updates = []
+        updates, sync_each = [], len(refs) <= SYNC_EACH
         for ref, files in sorted(refs.items()):
             kind = ref.removeprefix("refs/gitmesh/").partition("/")[0]
             commit = (
                 None
                 if files is None
-                else write_commit(self.cache, files, (), message=kind, when=now, author=AUTHOR)
+                else write_commit(
+                    self.cache, files, (), message=kind, when=now, author=AUTHOR, durable=sync_each
+                )
             )
             updates.append(Update(ref, commit, None, force=True))
+        if not sync_each:
+            os.sync()
         if updates:
             try:
                 push(self.cache, self.url, updates, access=self.access)
             except RepoError:
                 self.failed = True
                 raise
+            pushed = {**self.listed, **{each.ref: each.new for each in updates}}
+            self.listed = {ref: commit for ref, commit in pushed.items() if commit is not None}
             # Save the next run from fetching these refs. It still fetches any that cannot be set here.
             with suppress(DamagedRepoError):
                 set_refs(self.cache, {each.ref: each.new for each in updates if each.new is not None})

@@ -26,7 +26,7 @@ from gitmesh.core.model.rotation import (
     provider_versions,
     waits_on,
 )
-from gitmesh.trust.documents import Confirm, SecretRole
+from gitmesh.trust.documents import Confirm, NodeState, SecretRole
 from gitmesh.trust.vault_index import encode_version
 from gitmesh.vault.approved_secrets import ApprovedSecrets
 from gitmesh.vault.incoming import IncomingConfirms
@@ -78,7 +78,8 @@ class RotationDriver(Struct, frozen=True):
             return Parties(frozenset({node} if changes else ()), in_place=True)
         appliers = frozenset(each for each, role in roles.items() if role is SecretRole.APPLY)
         # A node that is both reader and applier is listed with the role `apply`.
-        readers = frozenset({node} & roles.keys() & self.approved.readers().keys())
+        own = self.approved.slices.get(node)
+        readers = frozenset({node} & roles.keys() if own and own.state is not NodeState.REVOKED else ())
         # After a change of provider, the reader's confirmation proves that its data has arrived (D9).
         changes_provider = secret.rpartition(".")[2] in self.approved.record.of(spec.assignment).leaving
         if self.is_forced(secret) and not changes_provider:
@@ -100,7 +101,7 @@ class RotationDriver(Struct, frozen=True):
             return ""
         if spec.generation > stored_value.generation:
             return f"rotation {spec.generation} was requested"
-        if spec.max_age is not None and self.now - stored_value.made_at >= _staggered_max_age(
+        if spec.max_age is not None and self.now - stored_value.made_at >= staggered_max_age(
             secret, spec.max_age
         ):
             return "its value reached the maximum age"
@@ -212,7 +213,7 @@ class RotationDriver(Struct, frozen=True):
         return replace(found, tries=(before.tries or 0) + 1) if again else found
 
 
-def _staggered_max_age(secret: str, max_age: int) -> int:
+def staggered_max_age(secret: str, max_age: int) -> int:
     """Return a stable age within 90–100% of `max_age`, so secrets created together rotate apart."""
     part = int.from_bytes(hashlib.sha256(secret.encode()).digest()[:2], "big") / 65536
     return int(max_age * (1 - part * MAX_AGE_SPREAD))

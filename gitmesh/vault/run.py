@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import errno
 import traceback
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh import __version__
 from gitmesh.core.model.frozen_text import needs_vault_recovery
 from gitmesh.repo.git.transport import Access, RepoError
 from gitmesh.trust.counters import Counters, follows_restore
@@ -22,6 +21,7 @@ from gitmesh.trust.documents import WHOLE_REF, Root
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import AgeKey, InvalidKeyError, SealingKey, SigningKey, read_key
 from gitmesh.trust.root import TrustedRoot
+from gitmesh.trust.shortcuts import fingerprint, load_shortcut, save_shortcut
 from gitmesh.trust.verify import Bundle, verify_head
 from gitmesh.vault.approved_secrets import (
     ApprovedSecrets,
@@ -39,12 +39,21 @@ from gitmesh.vault.backup import (
     prepare_backup,
     was_recently_recovered,
 )
-from gitmesh.vault.idle import idle_remarks, inputs_digest, record_idle_run
+from gitmesh.vault.idle import (
+    IDLE_RUN,
+    SETTLED_NODES,
+    IdleRun,
+    SeenConfirms,
+    confirms_commits,
+    last_idle_run,
+    read_inputs,
+)
 from gitmesh.vault.incoming import IncomingConfirms, fetch_confirms
 from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
 from gitmesh.vault.reveal import prepare_reveals
 from gitmesh.vault.seal_for_nodes import Sealer, load_sealed
 from gitmesh.vault.secret_renames import follow_secret_renames
+from gitmesh.vault.settled import SettledNode, node_inputs, secrets_by_owner
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
@@ -61,17 +70,13 @@ def with_recovery_hint(error: SopsReadError) -> str:
 
 
 class VaultResult(Struct):
-    """A run's `sealed` files by node, its actions (`did`) and its problems (`remarks`).
-
-    `refused` means that a provider rejected a value, which the vault will replace after a delay.
-    """
+    """A run's `sealed` files by node, its actions (`did`) and its problems (`remarks`)."""
 
     sealed: dict[str, dict[str, bytes]] = field(default_factory=dict)
     did: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
-    refused: bool = False
-    overtaken: bool = False
-    """Whether a newer deploy arrived during the pull, so that the vault must run again."""
+    idle_with: Mapping[str, SeenConfirms] | None = None
+    """The confirmations that the run saw, if it had nothing to do and has nothing to retry."""
 
 
 class Vault(Struct, frozen=True):
@@ -82,6 +87,7 @@ class Vault(Struct, frozen=True):
     age_file: Path
     root_folder: Path
     machine: tuple[str, ...]
+    progress: Callable[[str], None] = lambda _: None
 
     @classmethod
     def load(cls, root_folder: Path, root: Root, machine: tuple[str, ...] = ()) -> Vault:
@@ -188,29 +194,38 @@ class Vault(Struct, frozen=True):
                 # The node fetched its head before the branch, and a deploy may have landed between the two.
                 if not is_later_deploy(cache, whole, head, now):
                     raise
-                return VaultResult(
-                    {node: load_sealed(place, node)} if place else {}, [], [_OVERTAKEN], overtaken=True
-                )
+                return VaultResult({node: load_sealed(place, node)} if place else {}, [], [_OVERTAKEN])
             restored = follows_restore(counters.deploy.seq, head.deploy.seq)
             return self._run_if_authorised(approved, place, box, now, restored=restored)
 
         if place is None or has_recovered_store(self.root_folder):
             return run_vault()
-        others = [head.deploy_sha256, head.trusted.digest, whole, box.url, sorted(box.listed.items())]
-        digest = inputs_digest(place, [__version__, str(place), *others])
-        remarks = idle_remarks(self.root_folder, digest, now)
-        if remarks is not None:
-            return VaultResult({node: load_sealed(place, node)}, [], remarks)
-        vault_result = run_vault()
-        has_work = (
-            vault_result.did
-            or vault_result.refused
-            or vault_result.overtaken
-            or box.failed
-            or vault_result.sealed.get(node, {}) != load_sealed(place, node)
-        )
-        if not has_work and digest == inputs_digest(place, [__version__, str(place), *others]):
-            record_idle_run(self.root_folder, digest, now, vault_result.remarks)
+        idle = last_idle_run(self.root_folder, head.deploy_sha256)
+        if (
+            idle
+            and (idle.whole, idle.store) == (whole, str(place))
+            and idle.is_current(self.root_folder, box, self.seal, now)
+        ):
+            return VaultResult({node: load_sealed(place, node)}, [], list(idle.remarks))
+        before, vault_result = read_inputs(place, box), run_vault()
+        if vault_result.idle_with is None or box.failed:
+            return vault_result
+        after = read_inputs(place, box)
+        # Resent confirmations advance counters in the state and its backup, but cause no further work.
+        counted = set() if box.remarks else {str(place / STATE), BACKUP}
+        if {name for name, _ in before.items() ^ after.items()} <= counted:
+            idle = IdleRun(
+                mesh=head.trusted.root.mesh,
+                deploy=head.deploy_sha256,
+                whole=whole,
+                store=str(place),
+                inputs=fingerprint(after),
+                commits=confirms_commits(box),
+                confirms=vault_result.idle_with,
+                at=now,
+                remarks=tuple(vault_result.remarks),
+            )
+            save_shortcut(self.root_folder / IDLE_RUN, idle)
         return vault_result
 
     def _run_if_authorised(
@@ -267,7 +282,7 @@ class _VaultRun(Struct, frozen=True):
         If origin was just `restored`, new data-bound secrets are marked as possibly replacing a lost value.
         """
         before = self.store.read_state()
-        state = VaultState.from_json(before) if before else VaultState()
+        first = state = VaultState.from_json(before) if before else VaultState()
         incoming = fetch_confirms(self.mailbox, self.approved_secrets, state, self.vault.seal)
         if not before:
             self._check_store_not_lost(incoming)
@@ -281,10 +296,13 @@ class _VaultRun(Struct, frozen=True):
             age_file=self.vault.age_file,
             now=self.now,
         )
+        recovering = was_recently_recovered(self.vault.root_folder, self.now)
+        behind = last_backup_number(self.mailbox, self.approved_secrets) > state.backup.seq
+        owned = {} if recovering or behind or restored else secrets_by_owner(self.approved_secrets)
+        inputs = node_inputs(owned, self.approved_secrets, self.store, renames.state, incoming)
+        settled = self._load_settled(inputs)
         contents = update.update_all(
-            recovering=was_recently_recovered(self.vault.root_folder, self.now),
-            behind=last_backup_number(self.mailbox, self.approved_secrets) > state.backup.seq,
-            restored=restored,
+            settled, self.vault.progress, recovering=recovering, behind=behind, restored=restored
         )
         keys = {node: of.seal for node, of in self.approved_secrets.slices.items()}
         secrets = update.states()
@@ -299,7 +317,8 @@ class _VaultRun(Struct, frozen=True):
             seen=tuple(sorted(update.handed.seen)) or None,
             again=tuple(sorted(update.handed.again)) or None,
         ).without_stale_seal_keys(keys)
-        self.store.write_state(state.to_json())
+        if state != first or not before:
+            self.store.write_state(state.to_json())
         sealed = Sealer(
             approved_secrets=self.approved_secrets,
             update=update,
@@ -308,7 +327,10 @@ class _VaultRun(Struct, frozen=True):
             sign=self.vault.sign,
             location=self.place,
             now=self.now,
-        ).seal_all()
+            settled={secret for node in settled for secret in owned[node]},
+        ).seal_all(
+            self.vault.progress, lambda done: self.store.write_state(replace(state, indexes=done).to_json())
+        )
         self.result.did += [*contents.actions, *sealed.actions]
         self.result.remarks += [
             *incoming.remarks,
@@ -320,8 +342,30 @@ class _VaultRun(Struct, frozen=True):
         self._publish_sealed(sealed.files, incoming)
         self._publish_reveals(state, update.contents.current)
         self.result.sealed = sealed.files
-        self.result.refused = any(any((each.waits_on or {}).values()) for each in secrets.values())
         self.result.remarks += self.mailbox.remarks
+        updated = {node: ids for node, ids in owned.items() if node not in settled}
+        if updated and not sealed.remarks:
+            published = {node: (files, sealed.contents.get(node)) for node, files in sealed.files.items()}
+            outputs = node_inputs(
+                updated, self.approved_secrets, self.store, state, replace(incoming, published=published)
+            )
+            for node, _ in outputs.items() & inputs.items():
+                settled[node] = SettledNode(inputs[node], self.now, min(map(update.due_at, owned[node])))
+            save_shortcut(self.vault.root_folder / SETTLED_NODES, settled)
+        # The vault replaces a value that a provider rejected after a delay.
+        is_rejected = any(any((each.waits_on or {}).values()) for each in secrets.values())
+        is_same = replace(state, confirms=first.confirms, backup=first.backup) == first
+        if is_same and not (self.result.did or is_rejected or sealed.remarks):
+            self.result.idle_with = incoming.seen
+
+    def _load_settled(self, inputs: Mapping[str, str]) -> dict[str, SettledNode]:
+        """Return the nodes that are still settled, given the current fingerprints of their `inputs`."""
+        noted = load_shortcut(self.vault.root_folder / SETTLED_NODES, dict[str, SettledNode]) or {}
+        return {
+            node: each
+            for node, each in noted.items()
+            if each.inputs == inputs.get(node) and each.since <= self.now < each.until
+        }
 
     def _check_store_not_lost(self, incoming: IncomingConfirms) -> None:
         """Raise `SopsReadError` if a vault has run in this mesh before. Call only if there is no store.

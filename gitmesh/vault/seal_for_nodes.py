@@ -6,7 +6,9 @@ that directory is lost, files in the mailbox are reused provided that this vault
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -27,15 +29,17 @@ from gitmesh.vault.state import IndexState, VaultState
 from gitmesh.vault.store_update import StoreUpdate
 
 _FOLDER = "sealed"
+_CHECKPOINT_SECONDS = 60
 _MAX_SEALED_BYTES = 8 << 20
 """The maximum size of a sealed value's file."""
 
 
 class SealedFiles(Struct):
-    """Each node's ref files and index state. A node that cannot be served is omitted and keeps its ref."""
+    """Each node's ref files, index state and index. A node that cannot be served keeps its ref."""
 
     files: dict[str, dict[str, bytes]] = field(default_factory=dict)
     indexes: dict[str, IndexState] = field(default_factory=dict)
+    contents: dict[str, VaultIndex] = field(default_factory=dict)
     actions: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
@@ -58,24 +62,38 @@ class Sealer(Struct, frozen=True):
     sign: SigningKey
     location: Path
     now: int
+    settled: Collection[str]
+    """The secrets that `update` skipped. Their published files are reused."""
 
-    def seal_all(self) -> SealedFiles:
+    def seal_all(
+        self, progress: Callable[[str], None], checkpoint: Callable[[Mapping[str, IndexState]], object]
+    ) -> SealedFiles:
         """Seal secrets for all unrevoked nodes, save local copies, and delete those of other nodes.
 
-        The caller must save the index states before publishing. Raises `OSError`.
+        The caller must save the index states before publishing. A long pass also gives them to `checkpoint`,
+        so that a killed run does not start again from the first node. Raises `OSError`.
         """
         sealed = SealedFiles(indexes=dict(self.state.indexes))
         readers = self.approved_secrets.readers()
-        for node, slice_ in readers.items():
-            last = self._last_sealed(node, slice_)
-            files = self._seal_for_node(node, slice_, last)
+        received: dict[str, set[str]] = {}
+        for secret, spec in self.approved_secrets.secrets.items():
+            for each in spec.recipients or ():
+                received.setdefault(each.node, set()).add(secret)
+        saved = time.monotonic()
+        for number, (node, slice_) in enumerate(readers.items(), 1):
+            progress(f"vault: sealing the secrets of node {number} of {len(readers)}")
+            if sealed.actions and time.monotonic() - saved >= _CHECKPOINT_SECONDS:
+                checkpoint(sealed.indexes)
+                saved = time.monotonic()
+            local = load_sealed(self.location, node)
+            last = self._last_sealed(node, slice_, local)
+            files = self._seal_for_node(node, slice_, sorted(received.get(node, ())), last)
             if files is None:
                 sealed.remarks.append(
                     f"no secrets were sealed for {node}: the node has newer values than the store, and "
                     "their sealed copies are missing from the mailbox"
                 )
                 continue
-            local = load_sealed(self.location, node)
             if files != last.files:
                 sealed.actions.append(f"the vault sealed secrets for {node}")
             if files != local:
@@ -84,15 +102,14 @@ class Sealer(Struct, frozen=True):
                 index = self._own_index(files, node)
                 assert index is not None
                 sealed.indexes[node] = IndexState(index.epoch, index.seq, slice_.seal)
-                sealed.files[node] = files
+                sealed.files[node], sealed.contents[node] = files, index
         self._remove_departed(readers)
         return sealed
 
     # --- one node --------------------------------------------------------------------------------------
 
-    def _last_sealed(self, node: str, slice_: Slice) -> _LastSealedFiles:
+    def _last_sealed(self, node: str, slice_: Slice, local: Mapping[str, bytes]) -> _LastSealedFiles:
         """Return the node's last sealed files: the newer of the local copy and the mailbox's copy."""
-        local = load_sealed(self.location, node)
         local_index = self._own_index(local, node)
         published, index = self.incoming.published.get(node, ({}, None))
         reusable = self.state.sealed_to(node, slice_.seal)
@@ -102,10 +119,15 @@ class Sealer(Struct, frozen=True):
 
     def _own_index(self, files: Mapping[str, bytes], node: str) -> VaultIndex | None:
         """Return the index in `files` if this vault signed it for `node` in this epoch, otherwise None."""
+        published, index = self.incoming.published.get(node, ({}, None))
+        if index is not None and files == published:
+            return index
         index = signed_index(files, self.sign.public, self.approved_secrets.mesh, node)
         return index if index is not None and index.epoch == self.approved_secrets.vault.epoch else None
 
-    def _seal_for_node(self, node: str, slice_: Slice, last: _LastSealedFiles) -> dict[str, bytes] | None:
+    def _seal_for_node(
+        self, node: str, slice_: Slice, secrets: Iterable[str], last: _LastSealedFiles
+    ) -> dict[str, bytes] | None:
         """Return a node's sealed values and index, reusing unchanged files.
 
         Returns None if the node has a newer value than the store and no sealed copy of it survives.
@@ -113,10 +135,15 @@ class Sealer(Struct, frozen=True):
         files: dict[str, bytes] = {}
         index: dict[str, IndexSecret] = {}
         numbers = self.update.versions
-        for secret in sorted(self.approved_secrets.secrets):
-            roles = self.approved_secrets.roles(secret, node)
-            if not roles:
+        published, listed = self.incoming.published.get(node, ({}, None))
+        for secret in secrets:
+            if secret in self.settled:
+                if listed is not None and secret in listed.secrets:
+                    index[secret] = listed.secrets[secret]
+                    names = (sealed_name(secret, slot) for slot in "ab")
+                    files |= {name: published[name] for name in names if name in published}
                 continue
+            roles = self.approved_secrets.roles(secret, node)
             state = self.state.secrets.get(secret)
             highest_issued = max(numbers.minimum_for(secret, node), 0 if state is None else state.version)
             if numbers.newest[secret] < highest_issued:
@@ -227,10 +254,10 @@ class Sealer(Struct, frozen=True):
     def _sync_local_files(self, node: str, files: Mapping[str, bytes], local: Mapping[str, bytes]) -> None:
         """Write the node's sealed `files` beside the store, and delete the other files in `local`."""
         folder = self.location / _FOLDER / node
+        for each in sorted({folder.parent, folder, *((folder / name).parent for name in files)}):
+            fsops.make_directory(each, 0o700)
         for name, blob in files.items():
             if local.get(name) != blob:
-                for each in (folder.parent, folder, folder / "sealed"):
-                    fsops.make_directory(each, 0o700)
                 fsops.write(folder / name, blob, 0o600)
         for name in local.keys() - files.keys():
             fsops.remove(folder / name)
@@ -256,11 +283,10 @@ def _has_signed_header(blob: bytes, header: SealedHeader, vault: bytes) -> bool:
 
 def load_sealed(location: Path, node: str) -> dict[str, bytes]:
     """Return the node's sealed files saved beside the store at `location`, by their path in the ref."""
-    folder = location / _FOLDER / node
-    if not folder.is_dir():
-        return {}
+    folder = str(location / _FOLDER / node)
+    paths = (f"{parent}/{name}" for parent, _, names in os.walk(folder) for name in names)
     return {
-        str(each.relative_to(folder)): fsops.read_private(each, 1 << 24)
-        for each in sorted(folder.rglob("*.json"))
-        if each.is_file()
+        each.removeprefix(f"{folder}/"): fsops.read_private(Path(each), 1 << 24)
+        for each in sorted(paths)
+        if each.endswith(".json") and Path(each).is_file()
     }

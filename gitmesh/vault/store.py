@@ -178,10 +178,12 @@ class Store:
     def write_state(self, state: Mapping[str, Json]) -> bool:
         """Save the non-secret `state` and return whether it changed.
 
-        Raises `NotCanonicalError` for a `Secret`, `SopsReadError` for the existing file, and `OSError`.
+        Raises `NotCanonicalError` for a `Secret`, and `OSError`.
         """
         content = canonical.encode(state)
-        if (self._location / STATE).exists() and canonical.encode(self.read_state()) == content:
+        if (self._location / STATE).exists() and fsops.read_private(
+            self._location / STATE, 1 << 26
+        ) == content:
             return False
         fsops.make_directory(self._location, 0o700)
         fsops.write(self._location / STATE, content, 0o600)

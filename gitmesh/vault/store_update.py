@@ -5,7 +5,7 @@ Values are stored before any is sealed. Versions older than nodes have seen are 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -27,7 +27,7 @@ from gitmesh.vault.generate import CannotMakeError, generate_secret
 from gitmesh.vault.handed_secrets import HandedFiles, hand_again_hint, value_problem
 from gitmesh.vault.hash import make_hash
 from gitmesh.vault.incoming import IncomingConfirms
-from gitmesh.vault.rotate import RotationDriver, slots_to_keep
+from gitmesh.vault.rotate import RotationDriver, slots_to_keep, staggered_max_age
 from gitmesh.vault.secret_renames import SecretRenames
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.state import SecretState
@@ -49,6 +49,7 @@ class StoreContents(Struct):
     - `waits`: why a secret has no new value.
     - `raised`: secrets renumbered past the versions seen, because operators declared the store authoritative.
     - `doubted`: secrets given exactly the version seen, so that a node with a different value reports it.
+    - `remarked`: the nodes whose secrets caused a remark.
     """
 
     current: dict[str, StoredValue] = field(default_factory=dict)
@@ -58,6 +59,7 @@ class StoreContents(Struct):
     waits: dict[str, str] = field(default_factory=dict)
     raised: set[str] = field(default_factory=set)
     doubted: set[str] = field(default_factory=set)
+    remarked: set[str] = field(default_factory=set)
     actions: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
@@ -104,22 +106,32 @@ class StoreUpdate:
         self.versions = VersionCounters(state, incoming, approved_secrets.vault.epoch)
 
     def update_all(
-        self, *, recovering: bool = False, behind: bool = False, restored: bool = False
+        self,
+        settled: Collection[str],
+        progress: Callable[[str], None],
+        *,
+        recovering: bool,
+        behind: bool,
+        restored: bool,
     ) -> StoreContents:
-        """Update and store every approved secret, and delete all other secrets except orphans.
+        """Update the secrets of all but the `settled` nodes. Delete unapproved ones, except orphans.
 
         While `recovering`, values that only nodes hold are accepted too. A store `behind` its backup
         generates no data-bound secrets. After origin was `restored`, new ones are marked as possibly
         replacing a lost value. Raises `SopsReadError`, `SopsEncryptError` and `OSError`.
         """
         self._is_recovering, self._behind, self._restored = recovering, behind, restored
-        secrets = self._approved_secrets.secrets
+        secrets = {
+            id_: each
+            for id_, each in self._approved_secrets.secrets.items()
+            if node_of(each.assignment) not in settled
+        }
         hashes = {each for each, spec in secrets.items() if spec.kind is SecretKind.HASHED}
-        self._update_and_store(secrets.keys() - hashes, self._update_value)
+        self._update_and_store(secrets.keys() - hashes, self._update_value, progress)
         # Store hashes last, so that an interrupted run cannot leave the hash of an unsaved value.
-        self._update_and_store(hashes, self._update_hash)
+        self._update_and_store(hashes, self._update_hash, progress)
         owning_nodes = {ORPHANED, *(node_of(each.assignment) for each in secrets.values())}
-        for node in self._store.nodes():
+        for node in sorted({*self._store.nodes()}.difference(settled)):
             if node not in owning_nodes:
                 self._store.write(node, {})
             elif self._store.update_recipients(node):
@@ -128,14 +140,17 @@ class StoreUpdate:
                 )
         return self.contents
 
-    def _update_and_store(self, secrets: Iterable[str], update_one: _UpdateSecret) -> None:
+    def _update_and_store(
+        self, secrets: Iterable[str], update_one: _UpdateSecret, progress: Callable[[str], None]
+    ) -> None:
         """Apply `update_one` to each of `secrets` and save the results, one node's file at a time."""
         by_node: dict[str, list[str]] = {}
         for secret in sorted(secrets):
             node = node_of(self._approved_secrets.secrets[secret].assignment)
             by_node.setdefault(node, []).append(secret)
-        for node, node_secrets in sorted(by_node.items()):
-            entries = self._read_entries(node)
+        for number, (node, node_secrets) in enumerate(sorted(by_node.items()), 1):
+            progress(f"vault: updating the secrets of node {number} of {len(by_node)}")
+            entries, remarks = self._read_entries(node), len(self.contents.remarks)
             for secret in node_secrets:
                 self._load_rotation_state(secret, entries)
                 if not self._recover_from_nodes(secret, entries):
@@ -159,6 +174,19 @@ class StoreUpdate:
                     # another.
                     if key is None or key.made >= (key.replaces or 0):
                         self._warn_if_replaced(secret, stored_value)
+            if len(self.contents.remarks) > remarks:
+                self.contents.remarked.add(node)
+
+    def due_at(self, secret: str) -> int:
+        """Return when an updated secret needs another update even if its inputs stay the same."""
+        spec, value = self._approved_secrets.secrets[secret], self.contents.current.get(secret)
+        is_rejected = any(each.wrong for each in self._incoming.confirmed.get(secret, {}).values())
+        is_reported = secret in self.contents.waits or node_of(spec.assignment) in self.contents.remarked
+        if value is None or is_rejected or is_reported or spec.reveal:
+            return self._now
+        if spec.max_age is None:
+            return canonical.MAX_INTEGER
+        return value.made_at + staggered_max_age(secret, spec.max_age)
 
     def _warn_if_replaced(self, secret: str, stored: StoredValue) -> None:
         """Add a remark if a data-bound secret recently changed its value.
