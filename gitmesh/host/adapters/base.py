@@ -150,7 +150,7 @@ class EnsureResult(Struct, frozen=True):
     made: bool = False
 
 
-class Login(Struct, frozen=True):
+class Login(Struct, frozen=True, order=True):
     """One of the two logins of the consumer `as_`: `<as>_a` or `<as>_b`."""
 
     as_: str
@@ -272,11 +272,21 @@ class BatchAdapter(Adapter, Protocol):
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str]
-    ) -> Collection[str]:
+    ) -> Mapping[str, Exception | None]:
         """Ensure the resources of `consumers`, keep those of the identities `beside`, and remove the rest.
 
-        Return the identities that are now served. For the others, `ensure` and `confirm` raise the reason.
+        Return the error of `confirm`, or None, for each identity whose resource now exists. For the others,
+        `ensure` raises the reason.
         """
+        ...
+
+
+@runtime_checkable
+class ObservingAdapter(Adapter, Protocol):
+    """An adapter that can detect drift for all consumers in a fixed number of requests."""
+
+    def observe(self, backend: Backend) -> Mapping[str, str]:
+        """Return, by identity, a fingerprint that changes with the resource, its logins or passwords."""
         ...
 
 

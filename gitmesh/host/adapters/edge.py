@@ -11,7 +11,7 @@ import errno
 import re
 import socket
 import ssl
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any, TypeVar
@@ -39,6 +39,7 @@ from gitmesh.host.adapters.edge_routes import (
     STREAM_CLOSE_DELAY,
     Routes,
     https_port,
+    route_fingerprints,
     route_owners,
     with_routes,
     without_delay,
@@ -98,12 +99,16 @@ class CaddyEdge:
         """Return the identities that have a route."""
         return Inventory(resources=route_owners(self._read_config(backend)[0]))
 
+    def observe(self, backend: Backend) -> Mapping[str, str]:
+        """Return a fingerprint of each identity's routes."""
+        return route_fingerprints(self._read_config(backend)[0])
+
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
-    ) -> Collection[str]:
+    ) -> Mapping[str, Exception | None]:
         """Route `consumers` and delete other managed routes, except those of the identities `beside`.
 
-        Return the identities whose site has a certificate. All changes are sent in one request.
+        Return each routed site's certificate problem, or None. All changes are sent in one request.
         """
         routes = {}
         for each in consumers:
@@ -111,12 +116,15 @@ class CaddyEdge:
                 routes[each.as_] = build_route(backend, each)
         others = route_owners(self._read_config(backend)[0]) - {each.as_ for each in consumers}.union(beside)
         port = self._update_routes(backend, routes, others)
-        done = []
+        done: dict[str, Exception | None] = dict.fromkeys(routes)
         for each in consumers:
             if each.as_ in routes:
-                with suppress(RejectedError, NotReadyError):
+                try:
                     self._check_certificate(backend, port, each)
-                    done.append(each.as_)
+                except NotReadyError as pending:
+                    done[each.as_] = pending
+                except RejectedError as closed:  # the port is the same for all sites
+                    return dict.fromkeys(routes, closed)
         return done
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
@@ -210,7 +218,7 @@ class CaddyEdge:
             raise NotReadyError(f"the certificate of {name}") from None
         except OSError:
             raise RejectedError(
-                f"{consumer.to}: no server accepts HTTPS connections on port {port} of this machine"
+                f"no server accepts HTTPS connections on port {port} of this machine"
             ) from None
         # Caddy keeps serving a certificate that it failed to renew.
         if served.not_valid_after_utc < datetime.now(UTC):

@@ -12,6 +12,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from gitmesh.core.model.mesh import Json
+from gitmesh.trust.shortcuts import fingerprint
 
 Routes = Mapping[str, Mapping[str, Json]]
 """Routes without IDs, by consumer identity."""
@@ -29,6 +30,18 @@ def route_owners(config: Any) -> frozenset[str]:
         _route_owner(each) for server in _servers(config).values() for each in server.get("routes") or ()
     )
     return frozenset(each for each in found if each)
+
+
+def route_fingerprints(config: Any) -> dict[str, str]:
+    """Return, by identity, a fingerprint of its routes and of the listeners and TLS settings."""
+    listeners = {name: {**each, "routes": None} for name, each in _servers(config).items()}
+    shared = fingerprint(listeners, https_port(config), _nested_object(config, "apps", "tls"))
+    found: dict[str, str] = {}
+    for name, server in _servers(config).items():
+        for each in server.get("routes") or ():
+            if owner := _route_owner(each):
+                found[owner] = fingerprint(found.get(owner, shared), name, each)
+    return found
 
 
 def https_port(config: Any) -> int:

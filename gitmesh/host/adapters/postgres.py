@@ -10,7 +10,7 @@ The server receives only SCRAM-SHA-256 verifiers, in a transaction that it neith
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
@@ -86,6 +86,13 @@ class Postgres(ServerAdapter):
             remarks,
             failures,
         )
+
+    def observe(self, backend: Backend) -> Mapping[str, str]:
+        """Return a fingerprint of each database with its roles. Only a superuser may read passwords."""
+        with self.admin_session(backend, "postgres") as session:
+            if session.one("SHOW is_superuser") != "on":
+                return {}
+            return {str(name): str(mark) for name, mark in session.run(_FINGERPRINTS)}
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or repair the consumer's roles, database and extensions.
@@ -234,6 +241,26 @@ class Postgres(ServerAdapter):
 
 
 # --- the server as a whole -----------------------------------------------------------------------------
+
+_FINGERPRINTS = """
+WITH role_fact (id, fact) AS (
+  SELECT oid, r::text FROM pg_authid r
+  UNION ALL SELECT member, m::text FROM pg_auth_members m
+  UNION ALL SELECT setrole, s::text FROM pg_db_role_setting s
+  UNION ALL SELECT grantee, datname || a::text FROM pg_database, aclexplode(datacl) a
+), named_fact (name, fact, is_database) AS (
+  SELECT unnest(ARRAY[rolname::text, substring(rolname FROM '^(.*)_[ab]$')]), fact, false
+    FROM role_fact JOIN pg_authid ON oid = id
+  UNION ALL SELECT datname, (oid, datdba, datacl, datallowconn, datconnlimit, setconfig)::text, true
+    FROM pg_database LEFT JOIN pg_db_role_setting ON setdatabase = oid AND setrole = 0
+)
+SELECT name, encode(sha256(textsend(string_agg(fact, ' ' ORDER BY fact) || pg_conf_load_time())), 'hex')
+FROM named_fact GROUP BY name HAVING bool_or(is_database)
+"""
+"""A query for a digest of each database's shared catalog entries and those of its owner and logins.
+
+A restart or reload changes every digest, because it can bring new extensions or authentication rules.
+"""
 
 _HBA_STATUS = """
 SELECT current_setting('hba_file'), min(line_number) FILTER (WHERE error IS NOT NULL),

@@ -9,8 +9,9 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from urllib.parse import quote
 
@@ -38,13 +39,15 @@ _RANDOM = re.compile(r"(?=[A-Za-z+_=-]*[0-9])(?=[0-9+_=-]*[A-Za-z])[A-Za-z0-9+_=
 """A long token that mixes letters and digits."""
 
 
-def redact_condition(root: Path, condition: Condition, bundle: OpenedBundle | None) -> Condition:
+def redact_condition(
+    root: Path, condition: Condition, bundle: OpenedBundle | None, mask: Callable[[str], str] | None = None
+) -> Condition:
     """Mask secrets in a condition. Drop its log lines if the node's settings forbid them or are invalid."""
     lines: tuple[str, ...] = ()
     with suppress(DamagedStateError):
         if condition.lines and bundle is not None and read_settings(root).last_lines != OFF:
             lines = redact_lines(condition.lines, _bundle_secrets(bundle))
-    return replace(condition, message=without_secrets(condition.message, bundle), lines=lines)
+    return replace(condition, message=(mask or secret_masker(bundle))(condition.message), lines=lines)
 
 
 def without_secrets(message: str, bundle: OpenedBundle | None) -> str:
@@ -52,8 +55,23 @@ def without_secrets(message: str, bundle: OpenedBundle | None) -> str:
 
     Short secrets are not masked, because that would also hide commands and names.
     """
-    known = _encodings_longest_first(() if bundle is None else _bundle_secrets(bundle))
-    return _mask_all(message, [each for each in known if len(each) >= _MIN_MASKED_LENGTH])
+    return secret_masker(bundle)(message)
+
+
+def secret_masker(bundle: OpenedBundle | None) -> Callable[[str], str]:
+    """Return `without_secrets` for many messages. Its cost per message does not grow with the secrets."""
+    by_prefix: dict[str, list[str]] = {}
+    for each in _encodings_longest_first(() if bundle is None else _bundle_secrets(bundle)):
+        if len(each) >= _MIN_MASKED_LENGTH:
+            by_prefix.setdefault(each[:_MIN_MASKED_LENGTH], []).append(each)
+
+    @cache
+    def mask(message: str) -> str:
+        prefixes = (message[start : start + _MIN_MASKED_LENGTH] for start in range(len(message)))
+        candidates = (each for prefix in prefixes for each in by_prefix.get(prefix, ()))
+        return _mask_all(message, sorted(candidates, key=len, reverse=True))
+
+    return mask
 
 
 def redact_lines(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, ...]:

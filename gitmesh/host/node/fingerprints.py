@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import stat
@@ -32,7 +33,7 @@ class WatchedFiles(Struct, frozen=True):
         for folder in folders:
             if root.exists(folder):
                 marks += _fingerprint_tree(str(root.path / folder), str(root.path / CACHE))
-        return cls(folders, paths, json.dumps(sorted(marks)))
+        return cls(folders, paths, hashlib.sha256(json.dumps(sorted(marks)).encode()).hexdigest())
 
 
 def _fingerprint_tree(folder: str, excluded: str) -> Iterator[tuple[str, tuple[int, ...]]]:

@@ -17,10 +17,17 @@ class GitAccessResult(Struct):
     failed: list[tuple[str, str]] = field(default_factory=list)
 
 
-def grants_accounts(declaration: Declaration) -> bool:
-    """Return whether this node manages git accounts for other nodes."""
-    provided = (each for spec in declaration.assignments.values() for each in spec.provides.values())
-    return any(each.accounts is not None for each in provided)
+def account_files(declaration: Declaration) -> list[str]:
+    """Return the files that the git accounts on this node depend on, if it manages any."""
+    from gitmesh.host.adapters.git import FILE, HOOKS
+
+    return [
+        path
+        for spec in declaration.assignments.values()
+        for each in spec.provides.values()
+        if each.accounts is not None
+        for path in (f"{each.accounts.keys}/{FILE}", f"{each.location}/{HOOKS}/pre-receive")
+    ]
 
 
 def grant_accounts(root: RootDir, declaration: Declaration, running: Collection[str]) -> GitAccessResult:

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.core.data.copy_commands import COPIED
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec, SecretSpec
@@ -41,6 +43,7 @@ from gitmesh.host.adapters.base import (
     Login,
     NoAdapterError,
     NotReadyError,
+    ObservingAdapter,
     OpaqueAdapter,
     RejectedError,
     ResourceGoneError,
@@ -50,6 +53,7 @@ from gitmesh.host.fill.holes import SecretValue
 from gitmesh.host.fill.result import assign_command
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.consumers import ServedRequirement, resource_key
+from gitmesh.host.providers import observation
 from gitmesh.host.providers.backends import (
     adapter_of,
     admin_password_hint,
@@ -62,6 +66,7 @@ from gitmesh.host.providers.backends import (
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.secret import Secret
+from gitmesh.trust.shortcuts import fingerprint
 
 VaultSealer = Callable[[str, Secret], str]
 """A function that seals an issued value to the vault, given the secret's id."""
@@ -76,6 +81,10 @@ _MAX_UNANSWERED = 2
 """If a backend has no inventory to probe, it counts as down after this many consumers get no response. The
 remaining consumers then wait without another timeout."""
 
+SERVE_SECONDS = 240
+"""The time per backend and pull. The remaining consumers wait, so that the pull saves and publishes its
+progress before systemd ends it."""
+
 SESSION_GRACE_SECONDS = 86400
 """How long the sessions of a retired login may continue, so that rotation interrupts no work."""
 
@@ -86,6 +95,7 @@ class PreviousProvision(Struct, frozen=True):
     confirms: Mapping[str, Confirm] = field(default_factory=dict)
     answers: Mapping[str, Answers] = field(default_factory=dict)
     served: Mapping[str, ServedRequirement] = field(default_factory=dict)
+    checked: Collection[str] = ()
 
 
 class ProvisionResult(Struct):
@@ -114,6 +124,12 @@ class ProvisionResult(Struct):
     not_run: list[str] = field(default_factory=list)
     timed_out: set[tuple[str, str]] = field(default_factory=set)
     """The entries of `failed` that report a backend timeout."""
+    unreachable: set[str] = field(default_factory=set)
+    """The providers that are not contacted again in this pull."""
+    checked: set[str] = field(default_factory=set)
+    """The `check_mark` of each consumer that the next pull need not test."""
+    steady: dict[tuple[str, str], tuple[Backend, str]] = field(default_factory=dict)
+    """The backends that need no work while they keep this `observation.server_state`."""
 
     def add_timeout(self, provider: str, backend: str) -> None:
         """Record a backend timeout once, however many consumers it affects."""
@@ -135,6 +151,7 @@ def provide(
     urgent: Collection[str] = (),
     root: Path = Path("/"),
     down: Collection[str] = (),
+    progress: Callable[[str], None] = lambda _: None,
 ) -> ProvisionResult:
     """Ensure and confirm each consumer's resource, with only its delivered credentials enabled.
 
@@ -146,6 +163,7 @@ def provide(
     may be using their ports. `now` is a Unix time and `root` is the node's root directory.
     """
     provision_result, up = ProvisionResult(), {*running} - {*down}
+    has_many = len(before.served) > observation.MANY_CONSUMERS
     applying = _rotate_admin_secrets(
         declaration, up, applying, provision_result=provision_result, enter=enter, root=root
     )
@@ -170,6 +188,7 @@ def provide(
                     adapter=adapter,
                     backend=backend,
                     provided=provision_result,
+                    progress=progress,
                     unreachable=id_ in down,
                 )
                 if not at.unreachable:
@@ -187,12 +206,13 @@ def provide(
                     )
                     for each in provision.consumers
                 ]
-                done = at.ensure_batch(
-                    [each.for_adapter() for each in serving],
-                    identities_sharing_backend(declaration, provision),
-                )
-                for one in serving:
-                    one.serve(done=one.consumer.as_ in done)
+                beside = identities_sharing_backend(declaration, provision)
+                if has_many and isinstance(adapter, ObservingAdapter) and id_ not in down:
+                    at.serve_changed(adapter, serving, beside, before.checked)
+                else:
+                    at.serve_all(serving, beside)
+                if at.unreachable:
+                    provision_result.unreachable.add(id_)
     return provision_result
 
 
@@ -256,6 +276,7 @@ class _Provision(Struct):
     adapter: Adapter
     backend: Backend
     provided: ProvisionResult
+    progress: Callable[[str], None]
     inventory: Inventory | None = None
     unreachable: bool = False
     admin_rejected: bool = False
@@ -287,14 +308,62 @@ class _Provision(Struct):
             self.provided.failed.append((self.id, rejection_message(self.spec, rejected)))
         self.admin_rejected = True
 
-    def ensure_batch(self, consumers: Sequence[Consumer], beside: Collection[str]) -> Collection[str]:
-        """Provision `consumers` in one batch and return the identities served; empty if impossible."""
+    def serve_changed(
+        self,
+        adapter: ObservingAdapter,
+        serving: Sequence[_ProvisionedConsumer],
+        beside: Collection[str],
+        checked: Collection[str],
+    ) -> None:
+        """Serve the consumers that changed, in git or at the server, since they were `checked`."""
+        seen = {} if self.inventory is None else observation.observe(adapter, self.backend)
+        marks = {as_: each.check_mark(seen[as_]) for each in serving if (as_ := each.consumer.as_) in seen}
+        unchanged = {as_ for as_, mark in marks.items() if mark in checked}
+        changed = [each for each in serving if each.consumer.as_ not in unchanged and not each.lacks_value()]
+        for each in serving:
+            if each.consumer.as_ in unchanged and (last := each.before.confirms.get(each.consumer.to)):
+                self.provided.confirms[each.consumer.to] = replace(last, authenticated=None)
+        passed = self.serve_all(
+            changed,
+            {*beside, *(each.consumer.as_ for each in serving)} - {each.consumer.as_ for each in changed},
+        )
+        # A test proves nothing about a fingerprint that changed meanwhile, as it does in a repair.
+        after = observation.observe(adapter, self.backend) if passed else seen
+        lingering = {each.as_ for each in self.inventory.lingering} if self.inventory else set()
+        stable = {as_ for as_ in passed & marks.keys() if seen[as_] == after.get(as_)} - lingering
+        self.provided.checked.update(marks[as_] for as_ in unchanged | stable)
+        if self.inventory is not None and len(stable) == len(changed) and after == seen:
+            self.provided.steady[self.id, self.contract] = (self.backend, fingerprint(self.inventory, seen))
+        elif self.unreachable and self.inventory is None and self.id not in self.provided.busy:
+            self.provided.steady[self.id, self.contract] = (self.backend, observation.DOWN)
+
+    def serve_all(self, serving: Sequence[_ProvisionedConsumer], beside: Collection[str]) -> set[str]:
+        """Serve the consumers until the time limit, and return the identities that had nothing to report."""
+        done, passed = self._ensure_batch(serving, beside), set()
+        deadline = time.monotonic() + SERVE_SECONDS
+        if len(serving) > observation.MANY_CONSUMERS and not self.unreachable:
+            serving = sorted(serving, key=lambda each: each.was_provisioned(each.value))  # new work first
+        reported = (self.provided.failed, self.provided.waiting, self.provided.remarks, self.provided.changes)
+        for number, each in enumerate(serving, 1):
+            self.progress(f"{self.id}: provisioning consumer {number} of {len(serving)}")
+            before = sum(map(len, reported))
+            if time.monotonic() > deadline and not self.unreachable:
+                self._mark_unreachable(BackendBusyError("gitmesh continues provisioning in the next pull"))
+            if each.serve(done) and sum(map(len, reported)) == before:
+                passed.add(each.consumer.as_)
+        return passed
+
+    def _ensure_batch(
+        self, serving: Sequence[_ProvisionedConsumer], beside: Collection[str]
+    ) -> Mapping[str, Exception | None]:
+        """Provision consumers in one batch and return the result of `ensure_all`; empty if impossible."""
         if not isinstance(self.adapter, BatchAdapter) or self.unreachable or self.admin_rejected:
-            return ()
+            return {}
+        self.progress(f"{self.id}: provisioning {len(serving)} consumers")
         try:
-            return self.adapter.ensure_all(self.backend, consumers, beside)
+            return self.adapter.ensure_all(self.backend, [each.for_adapter() for each in serving], beside)
         except (BackendDownError, BackendTimeoutError, RejectedError):
-            return ()  # each consumer is retried and gets its own error
+            return {}  # each consumer is retried and gets its own error
 
     def has_login(self, consumer: Consumer, slot: Slot) -> bool | None:
         """Return whether the consumer's login in `slot` is enabled, or None without an inventory."""
@@ -350,17 +419,35 @@ class _ProvisionedConsumer(Struct, frozen=True):
             arrives=(self.consumer.moved or self.consumer.awaits) and not self._stored_record().mark,
         )
 
-    def serve(self, *, done: bool = False) -> None:
+    def lacks_value(self) -> bool:
+        """Return whether the vault has yet to deliver the consumer's credential."""
+        return self.secret is not None and self.value is None and not self._is_issued()
+
+    def check_mark(self, observed: str) -> str:
+        """Return a fingerprint of everything that `serve` depends on, given the `observed` resource."""
+        to, values = self.consumer.to, (self.value, self.value and self.value.beside)
+        return fingerprint(
+            (__version__, observed, observation.recheck_period(to, self.now), self.urgent),
+            (self._resource_key(), self.provision.spec.options, self.consumer, self.secret),
+            [(each.slot, each.version, each.phase) for each in values if each],
+            (self._stored_record(), self.before.confirms.get(to), self.before.answers.get(to)),
+        )
+
+    def serve(self, done: Mapping[str, Exception | None]) -> bool:
         """Create or confirm the resource and its credential, unless a batch has `done` so.
 
-        Errors are recorded against this consumer, unless the whole backend is failing.
+        Return whether that succeeded without changing the consumer's record or confirmation. Errors are
+        recorded against this consumer, unless the whole backend is failing.
         """
         issued, consumer = self._is_issued(), self.for_adapter()
-        if done:
-            self.provision.provided.served[self._resource_key()] = self._new_record()
-        if done or (self.secret is not None and self.value is None and not issued):
-            return
         try:
+            if consumer.as_ in done:
+                self.provision.provided.served[self._resource_key()] = self._new_record()
+                if error := done[consumer.as_]:
+                    raise error
+                return self._is_unchanged()
+            if self.lacks_value():
+                return False
             if self.provision.unreachable:
                 raise BackendDownError("the server did not respond earlier in this pull")
             if issued:
@@ -402,6 +489,16 @@ class _ProvisionedConsumer(Struct, frozen=True):
                     self.value.slot, self.value.version, wrong=str(rejected)[:MAX_ERROR_LENGTH]
                 )
                 self.provision.provided.confirms[consumer.to] = rejection
+        else:
+            return self._is_unchanged()
+        return False
+
+    def _is_unchanged(self) -> bool:
+        """Return whether this pull stores and confirms the same for the consumer as the last pull."""
+        provided, last = self.provision.provided, self.before.confirms.get(self.consumer.to)
+        confirm = last and replace(last, authenticated=None)  # a local consumer signs in later in the pull
+        record = provided.served.get(self._resource_key())
+        return record == self._stored_record() and provided.confirms.get(self.consumer.to) == confirm
 
     def _record_failure(self, why: str) -> None:
         self.provision.provided.failed.append(
@@ -518,7 +615,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         self, consumer: Consumer, credential: Credential | None, value: SecretValue | None
     ) -> None:
         """Confirm the resource and credential, creating or repairing them if needed and noting repairs."""
-        known = self._was_provisioned(value)
+        known = self.was_provisioned(value)
         problem = self._find_problem(consumer, credential) if known else None
         if not known or problem is not None:
             if self.provision.admin_rejected:
@@ -584,7 +681,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
             self.provision.provided.answers[consumer.to] = dict(ensured.answers)
         self.provision.provided.served[self._resource_key()] = self._new_record()
 
-    def _was_provisioned(self, value: SecretValue | None) -> bool:
+    def was_provisioned(self, value: SecretValue | None) -> bool:
         """Return whether an earlier pull provisioned the same parameters and set `value`."""
         last, to = self.before.confirms.get(self.consumer.to), self.consumer.to
         known = self._stored_record()

@@ -74,6 +74,8 @@ class Glance(Struct, frozen=True):
     """Folders on the disks that the node writes to."""
     peers: tuple[str, ...] | None = None
     """The keys of the WireGuard peers that must be connected, or None without WireGuard."""
+    hub: Any = None
+    """A hub's `HubSnapshot` as JSON."""
 
     def is_unchanged(self, root: RootDir, now: int) -> bool:
         """Return whether the snapshot still matches. Raises `RepoError`, `ContainerError` and OSError."""
@@ -108,7 +110,13 @@ def glance(path: Path, now: int) -> PullResult | None:
     with unclear, apply_lock(path / HOME), RootDir(path) as root:
         saved = codec.decode(Glance, json.loads(root.read(GLANCE_FILE)))
         if saved.is_unchanged(root, now):
-            return PullResult(saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs)
+            idle = PullResult(saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs)
+            if saved.hub is None:
+                return idle
+            from gitmesh.host.pull.hub_glance import HubSnapshot  # lazy: it loads the cryptography
+
+            # Last, because a server receives its password only while its container is known to run.
+            return codec.decode(HubSnapshot, saved.hub).repeat(root, idle, now)
     return None
 
 

@@ -7,13 +7,17 @@ from gitmesh.core.model import codec
 from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node import wireguard
+from gitmesh.host.node.consumers import declared_keys
 from gitmesh.host.node.fingerprints import WatchedFiles
 from gitmesh.host.node.home import ETC, HOME, DamagedStateError
 from gitmesh.host.node.markers import MARKER, can_have_marker
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.node.runtime_table import detect_runtime
-from gitmesh.host.providers.git_access import grants_accounts
+from gitmesh.host.providers import observation
+from gitmesh.host.providers.git_access import account_files
+from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull.glance import Glance, Remote
+from gitmesh.host.pull.hub_glance import HubSnapshot, WatchedServer, is_repeatable
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.send import Sender
@@ -21,6 +25,9 @@ from gitmesh.host.pull.surroundings import Surroundings
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.trust.documents import RunState
 from gitmesh.trust.root import is_vault
+
+_MANY_SECRETS = 200
+"""A vault with more secrets makes its node a hub."""
 
 
 def watched_files(node: LocalNode) -> WatchedFiles | None:
@@ -36,21 +43,56 @@ def watched_files(node: LocalNode) -> WatchedFiles | None:
         return None
 
 
-def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: WatchedFiles) -> bool:
+def hub_snapshot(
+    node: LocalNode, newest: OpenedBundle, result: PullResult, provided: ProvisionResult
+) -> HubSnapshot | None:
+    """Return the snapshot of a hub whose providers have no work, or None for any other node."""
+    served, declaration, verified = node.state.served().consumers, newest.declaration, newest.verified
+    is_hub = len(served) > observation.MANY_CONSUMERS or len(verified.slice.secrets) > _MANY_SECRETS
+    if not is_hub or not is_repeatable(result) or declaration.purging:
+        return None
+    declared = declared_keys(declaration)
+    for key, each in served.items():
+        provider, contract, _ = key.split("/")
+        is_steady = (provider, contract) in provided.steady and (key in declared or each.closed)
+        if provider in declaration.assignments and not is_steady:
+            return None
+    servers = tuple(
+        WatchedServer.capture(
+            node.installed, declaration.assignments[id_].provides[contract].adapter or "", *each
+        )
+        for (id_, contract), each in provided.steady.items()
+    )
+    return HubSnapshot(
+        servers=servers,
+        accounts=WatchedFiles.capture(node.root, (), account_files(declaration)),
+        vault=verified.deploy_sha256 if is_vault(verified.trusted.root, node.name) else None,
+        waiting=tuple(result.waiting),
+        failed=tuple(result.failed),
+        conditions=tuple(result.conditions),
+    )
+
+
+def is_idle(
+    node: LocalNode, newest: OpenedBundle, result: PullResult, before: WatchedFiles, hub: HubSnapshot | None
+) -> bool:
     """Return whether the next pull has no work. `before` is the file snapshot from this pull's start."""
     served, bundle = node.state.served(), node.state.accepted_name()
+    # A server may be rebuilt or an accounts file edited, which only a hub's glance would notice.
+    provides = (
+        served.consumers
+        or served.purged
+        or account_files(newest.declaration)
+        or is_vault(newest.verified.trusted.root, node.name)
+    )
     return not (
-        not result.settled
+        (hub is None and (provides or not result.settled))
         or (result.remotes is not None and result.remotes.problem is not None)
         or result.gitmesh not in (None, __version__)
         # A repaired drift is only reported for a while and needs no work.
         or any(each.way is not RunState.DRIFTED for each in result.stands)
         or newest.verified.deploy.rollout is not None
-        # Providers must always check, because a server may be rebuilt or an accounts file edited.
-        or bool(served.consumers or served.purged)
         or not all(each.is_finished for each in load_journals(node.root).values())
-        or grants_accounts(newest.declaration)
-        or is_vault(newest.verified.trusted.root, node.name)
         or any(each.worked != bundle for each in node.state.run_histories().values())
         or not all(each.pushed for each in load_outbox(node.root).sent_as(node.name))
         # Files changed during this pull need another pull. This check is the slowest, so it comes last.
@@ -67,6 +109,7 @@ def next_glance(
     remotes: tuple[Remote, ...],
     runtime: Runtime,
     surroundings: Surroundings,
+    hub: HubSnapshot | None,
 ) -> Glance:
     """Return the snapshot for the next pull to compare. Raises `ContainerError`."""
     times = [each.when for each in load_outbox(node.root).sent_as(node.name)]
@@ -90,4 +133,5 @@ def next_glance(
         neighbours=surroundings.neighbours,
         disks=surroundings.disks,
         peers=surroundings.peers,
+        hub=codec.encode(hub),
     )

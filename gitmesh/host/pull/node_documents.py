@@ -19,6 +19,7 @@ from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
 from gitmesh.host.node.state import APPLIED, FAILED
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.summaries import summarise_report
 from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import (
     Answers,
@@ -227,7 +228,7 @@ def sign_outgoing(
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
         )
-        return {"report.json": sign_document(report, [sign])}
+        return {"report.json": sign_document(summarise_report(report), [sign])}
     to = ref.rpartition("/")[2]
     answers = Answers(
         mesh=mesh,

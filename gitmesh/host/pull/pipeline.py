@@ -19,12 +19,13 @@ from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.state import StateStore
+from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.pull.connection import keep_connected
 from gitmesh.host.pull.extra_pulls import follow_up_delay, schedule_extra_pulls
 from gitmesh.host.pull.follow_remotes import follow_remotes
-from gitmesh.host.pull.glance import save_glance
+from gitmesh.host.pull.glance import GLANCE_FILE, save_glance
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.next_glance import is_idle, next_glance, watched_files
+from gitmesh.host.pull.next_glance import hub_snapshot, is_idle, next_glance, watched_files
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
@@ -37,6 +38,7 @@ from gitmesh.host.pull.steps.verify import VerifyResult, verify
 from gitmesh.host.pull.upgrade import clean_up_upgrade
 from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.takeover import allow_takeover
+from gitmesh.vault.idle import IDLE_RUN, SETTLED_NODES
 
 
 def pull(
@@ -86,6 +88,8 @@ def _pull_locked(
             clean_up_upgrade(root)  # clean up an interrupted upgrade
         if retry:
             forget_failures(StateStore(root), now)
+            for shortcut in (GLANCE_FILE, CHECKED_CONSUMERS, IDLE_RUN, SETTLED_NODES):
+                root.remove(shortcut)
         if take_over:
             allow_takeover(root, list_local_containers(), take_over)
         node = LocalNode.read(installed, root, now)
@@ -117,11 +121,19 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
     if has_systemd(node.installed.root):
         git_failed = newest is None or any(each.subject == "mailbox" for each in result.failed)
         keep_connected(node.root, node.installed, node.now, git_failed=git_failed)
-    if newest and work and files and fetched.documents and is_idle(node, newest, result, files):
+    hub = hub_snapshot(node, newest, result, work.provided.provision) if newest and work else None
+    if newest and work and files and fetched.documents and is_idle(node, newest, result, files, hub):
         remotes, runtime = fetched.documents.remotes, work.applied.runtime
         with suppress(ContainerError):
             glance = next_glance(
-                node, newest, result, files=files, remotes=remotes, runtime=runtime, surroundings=surroundings
+                node,
+                newest,
+                result,
+                files=files,
+                remotes=remotes,
+                runtime=runtime,
+                surroundings=surroundings,
+                hub=hub,
             )
             save_glance(node.root, glance)
     return result

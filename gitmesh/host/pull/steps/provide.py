@@ -21,6 +21,7 @@ from gitmesh.host.providers import provision
 from gitmesh.host.providers.backends import server_containers
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.git_access import grant_accounts
+from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult
 from gitmesh.host.providers.served_consumers import with_new_consumers
@@ -35,6 +36,7 @@ from gitmesh.trust.documents import ApplyFailure, Confirm
 from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
+from gitmesh.trust.shortcuts import load_shortcut, save_shortcut
 
 
 class ProvideResult(Struct, frozen=True):
@@ -94,7 +96,8 @@ def _reconcile_consumers(
     known = node.state.served()
     served = replace(known, consumers=with_new_consumers(declaration, running, known.consumers))
     node.state.save_served(served)
-    before = replace(before, served=served.consumers)
+    checked = load_shortcut(node.root.path / CHECKED_CONSUMERS, set[str]) or set()
+    before = replace(before, served=served.consumers, checked=checked)
     urgent = {secret for secret, each in verified.slice.secrets.items() if each.cut_off is not None}
     down, root = set(_stopped_providers(declaration, applied.runtime)), node.root.path
     provision_result = provision.provide(
@@ -109,6 +112,8 @@ def _reconcile_consumers(
         root=root,
         down=down,
     )
+    if provision_result.checked != checked:
+        save_shortcut(root / CHECKED_CONSUMERS, provision_result.checked)
     reports = PeerReports(node.cache, node.installed, verified, applied.runs)
     deprovisioner = Deprovisioner(
         declaration=declaration,
@@ -116,7 +121,7 @@ def _reconcile_consumers(
         provided=provision_result,
         enter=enter,
         root=root,
-        down=down,
+        down=down | provision_result.unreachable,
     )
     node.state.save_served(deprovisioner.clean_up(served, verified.deploy.seq, reports.has_stopped))
     return provision_result

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from gitmesh.host.apply.phases import ApplyResult
 from gitmesh.host.data.remarks import current_remarks
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
-from gitmesh.host.fill.redact import redact_condition, without_secrets
+from gitmesh.host.fill.redact import redact_condition, secret_masker
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.outbox import load_outbox
@@ -181,8 +181,9 @@ def _add_findings(
         found = [*found, PullFinding(disk_full(node.name))]
     result.transfers = reported_progress(node, is_paused=result.paused is not None)
     result.remarks += current_remarks(node.root, node.now)
-    found = [each for each in found if not _is_planned_outage(node, bundle, each.condition)]
-    found = [_redact_finding(node, each, bundle) for each in (*found, *transfer_findings(node))]
+    planned = {each for each in {one.condition for one in found} if _is_planned_outage(node, bundle, each)}
+    found, mask = [each for each in found if each.condition not in planned], secret_masker(bundle)
+    found = [_redact_finding(node, each, bundle, mask) for each in (*found, *transfer_findings(node))]
     outbox, declaration = load_outbox(node.root), None if bundle is None else bundle.declaration
     before = last_reported(outbox, node.name, "conditions", Condition)
     result.conditions = list(with_start_times((each.condition for each in found), before, node.now))
@@ -201,10 +202,12 @@ def _is_planned_outage(node: LocalNode, bundle: OpenedBundle | None, condition: 
     )
 
 
-def _redact_finding(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) -> PullFinding:
-    error = found.error and replace(found.error, message=without_secrets(found.error.message, bundle))
-    condition = redact_condition(node.installed.root, found.condition, bundle)
-    return PullFinding(condition, error, found.wait, found.detail and without_secrets(found.detail, bundle))
+def _redact_finding(
+    node: LocalNode, found: PullFinding, bundle: OpenedBundle | None, mask: Callable[[str], str]
+) -> PullFinding:
+    error = found.error and replace(found.error, message=mask(found.error.message))
+    condition = redact_condition(node.installed.root, found.condition, bundle, mask)
+    return PullFinding(condition, error, found.wait, mask(found.detail))
 
 
 def _push(
