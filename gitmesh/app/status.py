@@ -10,6 +10,7 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
 from gitmesh.core.model.ids import module_of
+from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.report.expiry import first_expired
 from gitmesh.report.overview import Overview
@@ -25,20 +26,36 @@ class StaleError(CommandError):
 
 def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
     """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
-    with status_errors():
+    with status_errors(repo):
         return Overview.of(collect_status(repo, credentials))
 
 
 @contextmanager
-def status_errors() -> Iterator[None]:
+def status_errors(repo: Path | None) -> Iterator[None]:
     """Convert the errors of `collect_status` into `CommandError`."""
     try:
         yield
+    except RemoteError as error:
+        raise CommandError(error.message + _git_host_advice(repo), error.command) from None
     except RepoError as error:
         raise CommandError(error.message, error.command) from None
     except VerificationError as error:
         stale = f"stale: {error}; the nodes keep running their last accepted deployment"
         raise StaleError(stale, "gitmesh deploy") from None
+
+
+def _git_host_advice(repo: Path | None) -> str:
+    """Return lines on what to do if the node that hosts git is down, or "" if git is hosted elsewhere."""
+    mesh = open_readable(repo).mesh
+    node = next((each.node for each in mesh.assignments.values() if "mesh-git" in each.holds), None)
+    if node is None or mesh.forge:
+        return ""
+    return (
+        f"\n  {node} hosts the mesh's git repository; without it, other nodes keep their last deployment"
+        f"\n  if {node} is down, see what is affected: gitmesh what-if {node}"
+        f"\n  if {node} is lost, use `gitmesh recover`: "
+        "docs/how-to/disaster-recovery.md#restore-the-first-node"
+    )
 
 
 def filter_status(overview: Overview, names: Sequence[str]) -> Overview:

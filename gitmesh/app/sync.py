@@ -35,7 +35,7 @@ def sync_mesh(
     """Return the outcome and the last round. `on_waiting` may receive repeats. Raises `CommandError`."""
     checkout = open_readable(repo)
     _check_pushed(checkout.folder)
-    with status_errors(), closing(sync_rounds(checkout, names, minutes, on_waiting)) as rounds:
+    with status_errors(repo), closing(sync_rounds(checkout, names, minutes, on_waiting)) as rounds:
         for round_ in rounds:
             status = round_.status
             if all(each.subject != MAIN for each in status.conditions):

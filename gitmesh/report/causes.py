@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.condition import IN_PROGRESS_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
+    find_assignments,
     has_command_for_node,
     is_admin_rejected,
     is_vault_error,
@@ -26,7 +27,13 @@ from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus
 from gitmesh.report.uses import Use, describe_losses
 from gitmesh.report.wording import join_with_and, short_time
 
-_ABSENT = (Reason.NODE_REVOKED, Reason.NODE_SILENT, Reason.NODE_PAUSED, Reason.NODE_UNREPORTED)
+_ABSENT = (
+    Reason.NODE_REVOKED,
+    Reason.NODE_LEFT,
+    Reason.NODE_SILENT,
+    Reason.NODE_PAUSED,
+    Reason.NODE_UNREPORTED,
+)
 """Reasons why a node cannot be expected to act."""
 _UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
 _DISCONNECTED = (Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT)
@@ -64,7 +71,7 @@ class Cause(Struct, frozen=True):
     follow: tuple[Condition, ...] = ()
     effects: tuple[str, ...] = ()
     affects: tuple[str, ...] = ()
-    """The assignments named in `effects`."""
+    """The assignments named in `effects`, and those that a firewall blocks."""
     alike: tuple[str, ...] = ()
 
     @property
@@ -181,7 +188,7 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
         witnesses.setdefault(subject_node(each.on), []).append(each)
     for node in nodes:
         node_witnesses = witnesses.get(node.node)
-        if node_witnesses is None or node.age is None or node.paused:
+        if node_witnesses is None or node.age is None or node.paused or node.has_left:
             continue
         since, others = (
             min(each.since for each in node_witnesses),
@@ -332,7 +339,7 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
     conditions = (root, *follow)
     down = {each.subject for each in conditions if each.reason is Reason.BACKEND_DOWN}
     cut = {(each.subject, each.on) for each in conditions if each.reason in _UNREACHABLE}
-    dead = root.reason is Reason.NODE_SILENT and bool(cut)
+    dead = root.reason in (Reason.NODE_SILENT, Reason.NODE_LEFT) and bool(cut)
     broken_uses = [
         use
         for use in serves
@@ -354,7 +361,9 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
         f"{join_with_and(waiting)} {'is' if len(set(waiting)) == 1 else 'are'} waiting for it"
     ] * bool(waiting)
     effects += ["main is not deployed"] * any(each.reason is Reason.AWAITS_DEPLOY for each in follow)
-    affects = dict.fromkeys((*(each.consumer for each in broken_uses), *sites, *waiting))
+    blocked = find_assignments(root.message) if root.reason is Reason.FIREWALL_DROPS else []
+    blocked = [each for each in blocked if subject_node(each) == root.subject]
+    affects = dict.fromkeys((*blocked, *(each.consumer for each in broken_uses), *sites, *waiting))
     return Cause(root, tuple(follow), tuple(effects), tuple(affects))
 
 

@@ -35,6 +35,7 @@ _VAULT = Hint("gitmesh vault status", "{vault}")
 _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.NODE_REVOKED: (Hint("gitmesh what-if {node}"),),
     Reason.CREDENTIAL_EXPOSED: (_VAULT,),
+    Reason.NODE_LEFT: (Hint("gitmesh what-if {node}"), Hint("gitmesh node revoke {node}")),
     Reason.NODE_SILENT: (_DOCTOR, Hint("gitmesh what-if {node}")),
     Reason.NODE_UNREPORTED: (_DOCTOR,),
     Reason.DISK_FULL: (Hint("df -h", "{node}"),),

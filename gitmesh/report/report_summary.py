@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
+from gitmesh.core.model.frozen_text import NODE_LEFT
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.paths import contains_any_path
@@ -74,6 +75,10 @@ def read_report(
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
         conditions=[_mark_if_overdue(escalate_overdue(each, report.issued), now) for each in conditions],
     )
+    if report.stale == NODE_LEFT:
+        message = "has left the mesh: `gitmesh leave` was run on it"
+        left = Condition(node.node, Reason.NODE_LEFT, message, Severity.FAILED, report.issued)
+        return replace(_with_uniform_state(node, STALE, NODE_LEFT), conditions=[left], failures=[])
     if pause := active_pause(report.paused, approved, now):
         ongoing = [pause_condition(node.node, pause), *_moves_blocked_by_pause(report, assignments, record)]
         return replace(_with_uniform_state(node, PAUSED), paused=describe_pause(pause), conditions=ongoing)

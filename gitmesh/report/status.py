@@ -85,10 +85,15 @@ class NodeStatus(Struct, frozen=True):
     backups: BackupReport = field(default_factory=BackupReport)
 
     @property
+    def has_left(self) -> bool:
+        """Return whether gitmesh was uninstalled from the node."""
+        return any(each.reason is Reason.NODE_LEFT for each in self.conditions)
+
+    @property
     def silent(self) -> bool:
-        """Return whether the node's last report is too old to rely on."""
+        """Return whether the node's last report is final or too old to rely on."""
         return (self.age or 0) > SILENT_AFTER_SECONDS or any(
-            each.reason is Reason.NODE_SILENT for each in self.conditions
+            each.reason in (Reason.NODE_SILENT, Reason.NODE_LEFT) for each in self.conditions
         )
 
     @property

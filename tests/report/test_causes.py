@@ -305,3 +305,9 @@ def test_two_directories_of_one_service_each_keep_their_command():
     copies = (guarded_by("athens", f"rsync sparta:/{each}/ /{each}/") for each in ("config", "data"))
     causes = [Cause(failed("gitea@athens", Reason.JOB_FAILED, each)) for each in copies]
     assert fold_causes(causes) == causes
+
+
+def test_service_behind_a_blocking_firewall_is_not_listed_as_healthy() -> None:
+    drops = failed("delphi", Reason.FIREWALL_DROPS, f"blocks incoming connections to {EDGE}: ufw")
+    healthy = render(build_overview(delphi=[drops])).splitlines()[-1]
+    assert VAULT in healthy and EDGE not in healthy

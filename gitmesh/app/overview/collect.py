@@ -43,7 +43,7 @@ def collect_snapshot(
     on_progress: Callable[[str], None] = lambda _: None,
 ) -> MeshSnapshot:
     """Fetch the mesh's state, reusing `previous` if nothing was deployed since. Raises `CommandError`."""
-    with status_errors():
+    with status_errors(repo):
         on_progress("reading the nodes' reports")
         published = fetch_with_reports(repo, credentials)
         overview = Overview.of(status_of(published, credentials))

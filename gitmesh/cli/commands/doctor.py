@@ -37,7 +37,8 @@ def doctor(root: Path, form: str) -> None:
     whole = root.resolve() == Path("/")
     checks = {**node_checks.CHECKS, **(machine_checks.CHECKS if whole else {})}
     found = []
-    for finding in examine(DoctorContext(root, int(time.time())), checks):
+    findings = examine(DoctorContext(root, int(time.time())), checks)
+    for finding in map(machine_checks.with_usable_command, findings):
         found.append(finding)
         if form == "text":
             click.echo("\n".join(map(safe, as_text(finding))))

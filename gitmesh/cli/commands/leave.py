@@ -52,8 +52,11 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
                     click.echo("\n".join(map(safe, _preview_lines(footprint, kept_in))))
                 if footprint.is_installed:
                     _confirm(yes, again)
+                    warnings: list[str] = []
                     with progress_line() as doing:
-                        uninstall(files, footprint, kept_in, doing)
+                        uninstall(files, footprint, kept_in, doing, warnings.append)
+                    for each in warnings:
+                        click.echo(safe(f"warning: {each}"), err=True)
         except KeyboardInterrupt:
             click.echo(f"\nthe uninstall may be incomplete; to finish it, run: sudo {again}", err=True)
             raise

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import read_settings
+from gitmesh.host.pull.manual_pull import record_manual_pull
 from gitmesh.host.pull.metrics import metrics_file, write_metrics
 from gitmesh.report.safe import safe
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationReason
@@ -35,6 +36,8 @@ def print_pull(root: Path, result: PullResult, form: str, now: int) -> int:
         journal.write_journal(root, result.new, journal.open_problems(result), now, code == 1)
     else:
         print(as_json(result) if form == "json" else as_text(result))
+        if code == 0:
+            record_manual_pull(root)
     return code
 
 

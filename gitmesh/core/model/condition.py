@@ -41,6 +41,7 @@ class Reason(StrEnum):
 
     NODE_REVOKED = "node-revoked"
     CREDENTIAL_EXPOSED = "credential-exposed"
+    NODE_LEFT = "node-left"
     NODE_SILENT = "node-silent"
     NODE_PAUSED = "node-paused"
     NODE_UNREPORTED = "node-unreported"

@@ -25,6 +25,8 @@ RSYNC = "rsync -aHAX --numeric-ids"
 CONFIRM_DATA_PATTERN = r"gitmesh assign \S+ \S+ --(?:moved|fresh) [\w-]+"
 VAULT_ERROR_PREFIX = "has trouble with vault: "
 PAUSE_PREFIX = "is "
+NODE_LEFT = "gitmesh was uninstalled from the node"
+"""The `stale` field of a node's final report. Older releases print it, and would reject a new key."""
 
 
 def needs_vault_recovery(message: str) -> bool:
@@ -56,6 +58,11 @@ def find_restore_command(message: str, assignment: str) -> str | None:
 def has_command_for_node(message: str, node: str) -> bool:
     """Return whether a message contains a gitmesh command with `node` in its arguments."""
     return re.search(rf"\bgitmesh [a-z][^;:,`]*\b{re.escape(node)}\b", message) is not None
+
+
+def find_assignments(message: str) -> list[str]:
+    """Return the assignments that a `firewall-drops` condition names."""
+    return re.findall(r"(?<![\w-])[\w-]+@[\w-]+", message)
 
 
 def has_verification_code(message: str, *codes: str) -> bool:

@@ -154,10 +154,10 @@ class HealthSample(Struct, frozen=True):
     restarts: tuple[int, ...] = ()
     """The Unix times of the latest restarts. They are read only for a change that can be rolled back."""
 
-    def keeps_exiting(self, since: int) -> bool:
-        """Return whether the container is down and has been restarted repeatedly after `since`."""
+    def keeps_exiting(self, since: int, now: int) -> bool:
+        """Return whether the container is down and has been restarted repeatedly between the two times."""
         is_down = self.health.reason in (Reason.CONTAINER_ENDED, Reason.START_FAILED)
-        return is_down and sum(each > since for each in self.restarts) >= CRASH_LOOP_RESTARTS
+        return is_down and sum(since < each <= now for each in self.restarts) >= CRASH_LOOP_RESTARTS
 
 
 def assess_health(
@@ -176,7 +176,7 @@ def assess_health(
     if last is not None and last.state is AssignmentHealth.FAILED:
         return last
     since = last.since if last is not None and last.state is AssignmentHealth.STARTING else now
-    late = [each for each in unhealthy if now - since >= each.within or each.keeps_exiting(since)]
+    late = [each for each in unhealthy if now - since >= each.within or each.keeps_exiting(since, now)]
     if not late:
         return HealthWatch(digest, AssignmentHealth.STARTING, since)
     why = "; ".join(f"container {each.container}: {each.health.why or each.health.state}" for each in late)

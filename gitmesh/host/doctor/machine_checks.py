@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import socket
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.doctor.examine import (
@@ -22,6 +25,7 @@ from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, program_in, unit_texts
 from gitmesh.host.node.firewall import allow_dns_command, blocking_rules
 from gitmesh.host.node.isolation import is_local_address
+from gitmesh.host.pull.manual_pull import last_manual_pull
 from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
 
@@ -73,7 +77,7 @@ def check_timer(context: DoctorContext) -> Iterator[Finding]:
         yield problem_finding("timer", f"{TIMER} is {state}", f"sudo systemctl enable --now {TIMER}")
         return
     yield ok("timer", f"pulls run every minute; last run: {timer['LastTriggerUSec'] or 'not yet'}")
-    yield from _check_last_pull()
+    yield from _check_last_pull(context.root)
     yield from _check_unit_files(context)
 
 
@@ -92,14 +96,18 @@ def _check_unit_files(context: DoctorContext) -> Iterator[Finding]:
         )
 
 
-def _check_last_pull() -> Iterator[Finding]:
-    """Report whether the pull service's last run succeeded; yield nothing if it never ran."""
-    last = _unit_properties(SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp")
+def _check_last_pull(root: Path) -> Iterator[Finding]:
+    """Report whether the last pull succeeded; yield nothing if the pull service never ran."""
+    last = _unit_properties(
+        SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp", "ExecMainExitTimestampMonotonic"
+    )
     if last is None or not last["ExecMainExitTimestamp"]:
         return
     log = "journalctl -t gitmesh -n 20"  # the unit's log is mostly systemd's messages
     when, status = last["ExecMainExitTimestamp"], last["ExecMainStatus"]
-    if last["Result"] != "success":
+    if last_manual_pull(root) > int(last["ExecMainExitTimestampMonotonic"] or 0):
+        yield ok("last pull", f"succeeded, run manually after {when}")
+    elif last["Result"] != "success":
         why = run_query(
             "journalctl", "--quiet", "--boot", "--lines=1", "--output=cat", "--identifier=gitmesh"
         ).out
@@ -109,6 +117,13 @@ def _check_last_pull() -> Iterator[Finding]:
         yield warning_finding("last pull", f"accepted no new deploy (exit code {status}), {when}", log)
     else:
         yield ok("last pull", f"succeeded, {when}")
+
+
+def with_usable_command(finding: Finding) -> Finding:
+    """Remove `sudo` from the fix if root runs it without sudo installed, as on a minimal Debian."""
+    if os.geteuid() or shutil.which("sudo"):
+        return finding
+    return replace(finding, command=re.sub(r"(?<!\S)sudo ", "", finding.command))
 
 
 def _unit_properties(unit: str, *properties: str) -> Mapping[str, str] | None:

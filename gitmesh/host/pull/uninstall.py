@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import stat
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 
@@ -26,6 +27,7 @@ from gitmesh.host.node.programs import has_systemd, run, systemctl
 from gitmesh.host.node.runtime_table import has_podman
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.node.state import StateStore
+from gitmesh.host.pull.final_report import send_final_report
 from gitmesh.host.pull.git_disk import hosted_repositories
 from gitmesh.host.pull.metrics import metrics_file
 from gitmesh.host.runtimes import init_job_rerun, job_condition, job_results, start_guard
@@ -139,7 +141,13 @@ def _removable_state(root: RootDir, retained: Mapping[str, str]) -> Iterator[str
     return (each for each in paths if not contains_any_path(each, retained))
 
 
-def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Callable[[str], None]) -> None:
+def uninstall(
+    root: RootDir,
+    footprint: Footprint,
+    kept_in: str,
+    progress: Callable[[str], None],
+    warn: Callable[[str], None],
+) -> None:
     """Stop the services and remove gitmesh's files. Raises OSError and `ContainerError`.
 
     If `kept_in` names a folder, the services continue as standalone units with their files there.
@@ -152,6 +160,10 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Calla
         if root.exists(HOME)
         else nullcontext()
     ):
+        # This comes first, because the mailbox may depend on a service or the WireGuard interface.
+        progress("sending the final report")
+        if why := send_final_report(root, int(time.time())):
+            warn(f"could not report that this node left, which is expected if it was revoked: {why}")
         units = tuple(unit_files(root))
         started = sorted({unit_name_of_file(each) for each in units} - {""})
         # Restart only running units, so that manually stopped units stay stopped.

@@ -115,9 +115,7 @@ def test_unreachable_origin_is_reported(world: World) -> None:
 def test_a_clock_that_is_behind(world: World) -> None:
     found = problems(doctor(world, now=world.now - 30 * DAY))
     assert list(found) == ["clock"]
-    assert found["clock"].endswith(
-        "deploy was signed; correct the clock if it is wrong => sudo timedatectl set-ntp true"
-    )
+    assert found["clock"].endswith("timedatectl set-ntp true")
 
 
 def test_a_deploy_that_has_expired(world: World) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.status import read_status
 from gitmesh.cli.main import cli
 from tests.host.settled_mesh import copy_of
 from tests.world import World
@@ -47,3 +48,19 @@ def test_completes_partial_manual_removal(settled: World, tmp_path: Path, gone: 
     assert "will keep: /var/lib/mesh/gitea/data" in leave(root, "--yes").output
     assert "var/lib/mesh/gitea/data/repository" in files(root)
     assert all(each.startswith("var/lib/mesh/") for each in files(root))
+
+
+def test_status_shows_that_the_node_left(settled: World, tmp_path: Path) -> None:
+    world = copy_of(settled, tmp_path / "world")
+    assert leave(world.root("athens"), "--yes").exit_code == 0
+    (athens,) = (each for each in read_status(world.mesh).status.nodes if each.node == "athens")
+    assert [(each.reason, each.severity) for each in athens.conditions[:1]] == [("node-left", "failed")]
+    assert set(athens.assignments.values()) == {"stale"}
+
+
+def test_unreachable_mailbox_does_not_prevent_leaving(settled: World, tmp_path: Path) -> None:
+    world = copy_of(settled, tmp_path / "world")
+    shutil.rmtree(world.bare)
+    done = leave(world.root("athens"), "--yes")
+    assert done.exit_code == 0 and "warning" in done.stderr
+    assert not (world.root("athens") / "etc/gitmesh/keys").exists()

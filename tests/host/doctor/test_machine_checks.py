@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
+import time
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.cli.output import pull_output
 from gitmesh.host.doctor import machine_checks
-from gitmesh.host.doctor.examine import DoctorContext, Verdict, examine
-from gitmesh.host.doctor.machine_checks import CHECKS
+from gitmesh.host.doctor.examine import DoctorContext, Verdict, examine, problem_finding
+from gitmesh.host.doctor.machine_checks import CHECKS, with_usable_command
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, install_units
+from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.runtimes import podman_state
 from tests.host.settled_mesh import copy_of
 from tests.world import World
@@ -182,3 +186,27 @@ def test_wrong_address_and_host_names_are_reported(machine: Machine, monkeypatch
     found = machine.found("address")
     assert found["address"][0] == "wrong" and found["address"][1].startswith("192.0.2.1 is not an address")
     assert found["names"][0] == "doubtful" and found["names"][2] == "getent hosts localhost"
+
+
+def test_manual_pull_supersedes_only_earlier_failures(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_timed_pull() -> None:
+        failed = SERVICE_PROPERTIES.replace("success", "exit-code")
+        machine.systemd(service=f"{failed}\nExecMainExitTimestampMonotonic={time.monotonic_ns() // 1000}")
+
+    monkeypatch.setattr("gitmesh.host.pull.manual_pull.has_systemd", lambda _: True)
+    fail_timed_pull()
+    pull_output.print_pull(machine.patient.root, PullResult("athens"), "text", 0)
+    assert machine.found("timer") == {}
+    fail_timed_pull()
+    assert machine.found("timer")["last pull"][0] == "wrong"
+
+
+def test_fixes_omit_sudo_if_it_is_not_installed(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    finding = problem_finding("firewall", "blocks", "sudo ufw allow 53 && echo x | sudo tee /etc/sudo x")
+    monkeypatch.setenv("PATH", str(machine.programs))
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    assert with_usable_command(finding).command == "ufw allow 53 && echo x | tee /etc/sudo x"
+    machine.says("sudo")
+    assert with_usable_command(finding) == finding
