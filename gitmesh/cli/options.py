@@ -44,6 +44,10 @@ credentials_option = click.option(
     help="File in git-credential-store format, for an HTTPS origin.",
 )
 
+verbose_option = click.option(
+    "--verbose", is_flag=True, help="List everything instead of summarising long output."
+)
+
 restored_option = click.option(
     "--restored",
     is_flag=True,

@@ -43,6 +43,7 @@ from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.deploy.rollout import plan_rollout, remaining_rollout
 from gitmesh.repo.git.transport import Access, PushRaceError, RepoError, without_credentials
+from gitmesh.repo.git.tree import changed_files
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import HighWaterMark
 from gitmesh.trust.document_bytes import payload_of, sign_document
@@ -66,7 +67,8 @@ class DeployResult(Struct, frozen=True):
     `seq` is the current deploy (0 for none), `pushed` the changed refs, `absent` the unenrolled nodes and
     `files` main's files. `held` is the action required from operators, and `expires` their approval's expiry
     in seconds (0 with approval by merge). `rollout` lists changes limited to the first nodes, and `unheard`
-    is the error that prevented reading their reports.
+    is the error that prevented reading their reports. `changed_files` are the mesh files that differ from
+    the previous deploy's.
     """
 
     commit: str
@@ -79,6 +81,7 @@ class DeployResult(Struct, frozen=True):
     expires: int = 0
     rollout: Rollout | None = None
     unheard: RepoError | None = None
+    changed_files: tuple[str, ...] = ()
 
 
 class ClockNotSetError(RepoError):
@@ -99,6 +102,7 @@ class Controller(Struct, frozen=True):
     restored: bool = False
     on_wait: Callable[[str], None] | None = None
     unset: Callable[[], bool] | None = None
+    on_progress: Callable[[str], None] = lambda _: None
 
     def deploy(self) -> DeployResult:
         """Deploy origin's main while holding the cache lock, rebuilding a damaged cache.
@@ -126,6 +130,7 @@ class Controller(Struct, frozen=True):
 
     def _deploy_once(self) -> DeployResult:
         """Fetch and resolve main, then publish or renew. The caller holds the lock and handles retries."""
+        self.on_progress("fetching origin")
         seen = self._remote.fetch_state()
         if MOVED_REF in seen.seen.refs:
             return _moved_result(seen)
@@ -140,6 +145,7 @@ class Controller(Struct, frozen=True):
             return _expired_root_result(remote_state)
         if not self.restored and (commit := self._publish_confirmations(remote_state)):
             return self._deploy_again(commit)
+        self.on_progress("resolving main")
         resolution, refusals = with_replayed_record(self._remote, remote_state).resolve()
         blocker = None if refusals else _main_blocker(remote_state)
         files = {} if refusals or blocker else build_deploy_files(resolution, remote_state.tree.files)
@@ -419,6 +425,9 @@ class Controller(Struct, frozen=True):
         is_renewal = files.items() <= remote_state.seen.files.items()
         if oversized := describe_oversized(documents if is_renewal else complete):
             raise RepoError(oversized, SHRINK_HINT)
+        if remote_state.head is not None:
+            commits = remote_state.head.approval.source.commit, approval.source.commit
+            result = replace(result, changed_files=changed_files(self.cache, *commits))
         pushed = self._push(remote_state, complete, deploy.seq)
         self._remote.save_counters(
             replace(
@@ -432,6 +441,7 @@ class Controller(Struct, frozen=True):
         return replace(result, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
 
     def _push(self, remote_state: RemoteState, files: Mapping[str, bytes], seq: int) -> tuple[str, ...]:
+        self.on_progress(f"publishing deploy {seq}")
         branch, refs = branch_refs(remote_state.mesh), remote_state.seen
         return publish(
             self.cache,

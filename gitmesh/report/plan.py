@@ -2,30 +2,82 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from io import StringIO
 
 from msgspec.structs import asdict
 
-from gitmesh.core.model.ids import assignment_of, renamed_id
+from gitmesh.core.model.ids import assignment_of, module_of, node_of, renamed_id
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
+from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.review import ValueChange
 from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.safe import safe
-from gitmesh.report.wording import pluralize
+from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 
 _MAX_HIGHLIGHTS = 10
+_MAX_EXAMPLES = 3
+_VERBS = frozenset(each.value for each in Verb)
 
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
-def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
-    """Return the plan as sections: nodes, secrets, data, causes, and dropped and tentative entries."""
-    found = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
-    found += _section("every node", (OutlineItem(_describe_step(each)) for each in plan.everywhere))
+def outline(plan: MeshPlan, *, verbose: bool = True) -> tuple[OutlineItem, ...]:
+    """Return the plan as sections. Unless `verbose`, a change to many nodes is summarised by cause."""
+    if verbose or len(plan.nodes) <= MANY_NODES:
+        nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
+        rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
+        return (*nodes, *rest) or _NO_CHANGES
+    return (
+        *_items_by_cause(plan),
+        *(OutlineItem(each.line, _examples(each.below)) for each in _mesh_sections(plan)),
+        *_section("review carefully", map(OutlineItem, _highlights(plan))),
+        OutlineItem(f"{heading(plan)}; `gitmesh plan --verbose` lists every step"),
+    )
+
+
+def _items_by_cause(plan: MeshPlan) -> Iterator[OutlineItem]:
+    """Yield an item for each module that changes, grouped by the shared files that affect it."""
+    files: dict[str, list[str]] = {}
+    for cause in plan.causes:
+        for touched in cause.touches:
+            files.setdefault(touched.assignment, []).append(cause.file)
+    groups: dict[str, dict[str, list[AssignmentPlan]]] = {}
+    for each in (each for planned in plan.nodes.values() for each in planned):
+        by_module = groups.setdefault(join_with_and(files.get(each.assignment, ["other changes"])), {})
+        by_module.setdefault(f"{module_of(each.assignment)}: {each.change}", []).append(each)
+    for title, by_module in sorted(groups.items()):
+        yield OutlineItem(title, tuple(_module_item(*each) for each in sorted(by_module.items())))
+
+
+def _module_item(title: str, plans: list[AssignmentPlan]) -> OutlineItem:
+    steps = Counter(_describe_step(step) for each in plans for step in each.steps)
+    lines = (text if n == len(plans) else f"{text} on {pluralize(n, 'node')}" for text, n in steps.items())
+    nodes = join_with_and(node_of(each.assignment) for each in plans)
+    return OutlineItem(
+        f"{title} on {pluralize(len(plans), 'node')} ({nodes})", _examples(map(OutlineItem, lines))
+    )
+
+
+def _examples(items: Iterable[OutlineItem]) -> tuple[OutlineItem, ...]:
+    """Return a few items of each verb and count the rest, so that a rare kind of step is never hidden."""
+    kinds: dict[str, list[OutlineItem]] = {}
+    for each in items:
+        word = each.line.partition(" ")[0]
+        kinds.setdefault(word if word in _VERBS else "", []).append(each)
+    for alike in kinds.values():
+        if len(alike) > _MAX_EXAMPLES + 1:
+            alike[_MAX_EXAMPLES:] = [OutlineItem(f"and {len(alike) - _MAX_EXAMPLES} more")]
+    return tuple(OutlineItem(each.line, _examples(each.below)) for alike in kinds.values() for each in alike)
+
+
+def _mesh_sections(plan: MeshPlan) -> list[OutlineItem]:
+    """Return the sections that follow the nodes: secrets, data, causes, and dropped and tentative entries."""
+    found = _section("every node", (OutlineItem(_describe_step(each)) for each in plan.everywhere))
     found += _section("secrets", (OutlineItem(_describe_secret(each)) for each in plan.secrets))
     found += _section("data", (OutlineItem(_describe_step(each)) for each in plan.kept))
     found += _section("values", (OutlineItem(_describe_value_change(each)) for each in plan.values))
@@ -34,17 +86,17 @@ def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
     moved = {old: new for old, new in plan.moved.items() if renamed_id(old, plan.renamed) != new}
     found += _section("moved", (OutlineItem(f"{old} to {new}") for old, new in moved.items()))
     found += _section("dropped from the record", (OutlineItem(each) for each in plan.dropped))
-    if not found:
-        return _NO_CHANGES
+    if not (found or plan.nodes):
+        return []
     found += _section(
         "tentative, if no other change is merged first", (OutlineItem(each) for each in plan.tentative)
     )
-    return tuple(found)
+    return found
 
 
 def _section(title: str, lines: Iterator[OutlineItem]) -> list[OutlineItem]:
-    """Return one titled item with `lines` merged below it, or no item if there are no lines."""
-    below = fold_items(lines)
+    """Return one titled item with `lines` below it, or no item if there are no lines."""
+    below = tuple(lines)
     return [OutlineItem(title, below)] if below else []
 
 
@@ -104,9 +156,9 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
 # --- output formats ------------------------------------------------------------------------------------
 
 
-def as_text(plan: MeshPlan, record: str) -> str:
+def as_text(plan: MeshPlan, record: str, *, verbose: bool = True) -> str:
     """Render the plan as indented lines, followed by the record that it is based on."""
-    lines = [line for each in outline(plan) for line in _indented_lines(each, 0)]
+    lines = [line for each in outline(plan, verbose=verbose) for line in _indented_lines(each, 0)]
     return "\n".join([*lines, f"record: {safe(record)}"]) + "\n"
 
 
@@ -144,7 +196,7 @@ def _indented_lines(branch: OutlineItem, depth: int) -> Iterator[str]:
         yield from _indented_lines(each, depth + 1)
 
 
-def as_tree(plan: MeshPlan, record: str, width: int) -> str:
+def as_tree(plan: MeshPlan, record: str, width: int, *, verbose: bool = True) -> str:
     """Render the plan as a coloured tree for a terminal of `width` columns."""
     from rich.console import Console  # lazy: not needed for a pipe
     from rich.text import Text
@@ -158,7 +210,7 @@ def as_tree(plan: MeshPlan, record: str, width: int) -> str:
 
     buffer = StringIO()
     console = Console(file=buffer, force_terminal=True, color_system="standard", width=width)
-    for each in outline(plan):
+    for each in outline(plan, verbose=verbose):
         tree = Tree(Text(safe(each.line), "bold"), guide_style="dim")
         for branch in each.below:
             grow(tree, branch, _line_colour(branch.line))
@@ -179,9 +231,9 @@ def _line_colour(line: str) -> str:
     return next((style for style, verbs in _STYLES.items() if line.startswith(verbs)), "")
 
 
-def as_markdown(plan: MeshPlan, record: str) -> str:
+def as_markdown(plan: MeshPlan, record: str, *, verbose: bool = False) -> str:
     """Render the plan in a code block that it cannot close (F6), truncated to GitHub's limit."""
-    text = as_text(plan, record)
+    text = as_text(plan, record, verbose=verbose)
     kept = text
     if len(text) > MAX_COMMENT_CHARS:
         kept = text[: text.rindex("\n", 0, MAX_COMMENT_CHARS) + 1]

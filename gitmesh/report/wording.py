@@ -8,6 +8,8 @@ from datetime import UTC, datetime
 _MAX_TIMESTAMP = 253402300799
 """The last second that `datetime` can represent. A node may have signed any number."""
 _MAX_LISTED_NAMES = 5
+MANY_NODES = 10
+"""Output about more nodes than this is summarised, unless `--verbose` is passed."""
 
 
 def in_utc(seconds: int) -> str:

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from benchmarks.synthetic import mesh_files
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.repo.load.commit import load
 from gitmesh.report.graph import Edge, Graph, as_mermaid, simplify_graph
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
+from gitmesh.report.plan import as_text
 
 NODES = [f"web-{number}" for number in range(40)]
 
@@ -27,6 +33,19 @@ def test_identical_changes_are_folded_across_nodes() -> None:
     assert rest == [OutlineItem(node, own[node]) for node in own]
     two = [changed("agent", each) for each in NODES[:2]]
     assert fold_items(two) == tuple(two)
+
+
+def test_a_summary_names_the_cause_and_keeps_rare_steps() -> None:
+    files = dict(mesh_files(40, assignments=1, modules=1))
+    old = resolve(load(files)[0], EMPTY)
+    files = {path: blob.replace(b"web.name: ", b"web.name: new") for path, blob in files.items()}
+    files["values/app0.yaml"] = b"mesh: {env.EXTRA: x}"
+    files["assignments/n38/app0.yaml"] += b"fresh: [database]"
+    plan = plan_mesh(old, resolve(load(files)[0], old.record))
+    summary, complete = as_text(plan, "", verbose=False), as_text(plan, "")
+    assert len(summary.splitlines()) < 40 and "values/app0.yaml" in summary.splitlines()
+    assert "begin-empty app0@n38.database" in summary
+    assert "n27" in complete and "n27" not in summary
 
 
 def test_a_module_on_many_nodes_is_one_box() -> None:

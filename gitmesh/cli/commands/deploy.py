@@ -6,22 +6,27 @@ import json
 import os
 import sys
 from collections.abc import Iterator
+from itertools import groupby
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
 from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.controller import load_controller, run_deploy
 from gitmesh.app.log import warn
 from gitmesh.cli.node_options import root_option
-from gitmesh.cli.options import credentials_option, format_option, restored_option
+from gitmesh.cli.options import credentials_option, format_option, restored_option, verbose_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import log_long_run, progress_line
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.deploy.pending import expiry_warning
 from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
+from gitmesh.report.safe import safe
+from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 from gitmesh.trust.documents import node_ref
 
 
@@ -55,6 +60,7 @@ from gitmesh.trust.documents import node_ref
     is_flag=True,
     help="For frequent timers: exit silently unless origin has changed or a periodic check is due.",
 )
+@verbose_option
 @format_option
 def deploy(
     root: Path,
@@ -65,6 +71,7 @@ def deploy(
     restored: bool,
     wait: int | None,
     if_changed: bool,
+    verbose: bool,
     form: str,
 ) -> None:
     """Validate main and publish each node's desired state.
@@ -87,7 +94,8 @@ def deploy(
         )
         if poll is None:
             return
-        result = _deploy(controller, 60 * (wait or 0))
+        with progress_line(log_long_run()) as on_progress:
+            result = _deploy(replace(controller, on_progress=on_progress), 60 * (wait or 0))
     if form == "json":
         document = {
             "v": 1,
@@ -106,7 +114,7 @@ def deploy(
     else:
         if result.refusals:
             click.echo(refusals_text(result.refusals, result.files), nl=False)
-        click.echo(_result_line(result.seq, result.pushed, bool(result.refusals)))
+        click.echo(_describe_result(result, verbose=verbose))
         for line in _operator_notices(result, controller.now):
             click.echo(line)
         if result.rollout is not None:
@@ -115,8 +123,10 @@ def deploy(
             click.echo(
                 "  once the change has proved healthy there, the next deploy releases it to the other nodes"
             )
-        for node in result.absent:
-            click.echo(f"  {node} has not enrolled: gitmesh enrol {node} --origin URL --root-sha256 HEX")
+        many = len(result.absent) > MANY_NODES and not verbose
+        for node in ["NODE"] if many else result.absent:
+            who = f"{join_with_and(result.absent)} have" if many else f"{node} has"
+            click.echo(f"  {who} not enrolled: gitmesh enrol {node} --origin URL --root-sha256 HEX")
     if wait and result.rollout is not None:
         annotation = "::warning::" if "GITHUB_ACTIONS" in os.environ else "warning: "
         warn(
@@ -155,8 +165,9 @@ def _operator_notices(result: DeployResult, now: int) -> Iterator[str]:
             yield "  try: gitmesh approve --renew --key FILE"
 
 
-def _result_line(seq: int, pushed: tuple[str, ...], refused: bool) -> str:
-    """Summarise deployment `seq` (0 if there is none), given the `pushed` refs."""
+def _describe_result(result: DeployResult, *, verbose: bool) -> str:
+    """Describe what was published. A change to many nodes is summarised by the files that caused it."""
+    seq, pushed, refused = result.seq, result.pushed, result.refusals
     if not seq:
         return f"nothing has been deployed yet{', and main does not resolve' if refused else ''}"
     kept = "main does not resolve; " if refused else ""
@@ -164,4 +175,11 @@ def _result_line(seq: int, pushed: tuple[str, ...], refused: bool) -> str:
     if not pushed:
         return f"{kept}deploy {seq} is current; no changes"
     changed = f"published for {', '.join(nodes)}" if nodes else "published with no changes for any node"
-    return f"{kept}deploy {seq}: {changed}"
+    causes = result.changed_files if verbose else ()
+    if len(nodes) > MANY_NODES and not verbose:
+        changed = (
+            f"published for {pluralize(len(nodes), 'node')} ({join_with_and(nodes)}; --verbose lists all)"
+        )
+        folders = groupby(result.changed_files, lambda path: path.partition("/")[0])
+        causes = tuple(join_with_and(paths, most=2) for _, paths in folders)
+    return "\n".join([f"{kept}deploy {seq}: {changed}", *(f"  because of {safe(each)}" for each in causes)])

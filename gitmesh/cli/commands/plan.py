@@ -12,7 +12,7 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli.completers import revisions
-from gitmesh.cli.options import make_format_option, repo_option
+from gitmesh.cli.options import make_format_option, repo_option, verbose_option
 from gitmesh.cli.output.terminal import command_errors, supports_colour
 
 if TYPE_CHECKING:
@@ -27,9 +27,16 @@ if TYPE_CHECKING:
     "--base", metavar="REV", shell_complete=revisions, help="The commit to compare against; same as BASE."
 )
 @click.option("--head", metavar="REV", shell_complete=revisions, help="The commit to preview; same as HEAD.")
+@verbose_option
 @make_format_option("text", "json", "markdown")
 def plan(
-    before: str | None, after: str | None, repo: Path | None, base: str | None, head: str | None, form: str
+    before: str | None,
+    after: str | None,
+    repo: Path | None,
+    base: str | None,
+    head: str | None,
+    verbose: bool,
+    form: str,
 ) -> None:
     """Preview what a change will do on each node.
 
@@ -37,10 +44,12 @@ def plan(
     the deployed commit, which is fetched from origin if possible. If there is no deployment, BASE is
     origin/main, or the last commit if the mesh was never pushed.
 
+    A change to more than ten nodes is summarised by cause unless you pass --verbose. JSON is always complete.
+
     Exits with 0 on success, 3 if BASE or HEAD is refused, and 1 if either cannot be read.
     """
     from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_revisions
-    from gitmesh.cli.output.progress import progress_line
+    from gitmesh.cli.output.progress import log_long_run, progress_line
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report import json as refusal_json
     from gitmesh.report import plan as plan_report
@@ -50,7 +59,7 @@ def plan(
             "BASE or HEAD was passed both as an argument and as an option", "gitmesh plan BASE HEAD"
         )
     try:
-        with command_errors(), progress_line() as on_progress:
+        with command_errors(), progress_line(log_long_run()) as on_progress:
             change = plan_revisions(repo, before or base, after or head, on_progress)
     except (RepoError, CommandError) as error:
         if form != "json":
@@ -68,11 +77,14 @@ def plan(
         case "json":
             click.echo(json.dumps(plan_report.as_json(planned, old.commit, new.commit, old.where)))
         case "markdown":
-            click.echo(plan_report.as_markdown(planned, old.where), nl=False)
+            click.echo(plan_report.as_markdown(planned, old.where, verbose=verbose), nl=False)
         case _ if supports_colour(sys.stdout):
-            click.echo(plan_report.as_tree(planned, old.where, shutil.get_terminal_size().columns), nl=False)
+            click.echo(
+                plan_report.as_tree(planned, old.where, shutil.get_terminal_size().columns, verbose=verbose),
+                nl=False,
+            )
         case _:
-            click.echo(plan_report.as_text(planned, old.where), nl=False)
+            click.echo(plan_report.as_text(planned, old.where, verbose=verbose), nl=False)
     if change.warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 

@@ -3,10 +3,27 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+import click
+
 from gitmesh.cli.output.terminal import supports_colour
+
+_LONG_RUN_CPU_SECONDS = 2
+
+
+def log_long_run() -> Callable[[str], None]:
+    """Return a fallback for logs, which prints each stage once, but only after the work has proved long."""
+    start, shown = time.process_time(), set()
+
+    def log(stage: str) -> None:
+        if time.process_time() - start >= _LONG_RUN_CPU_SECONDS and stage not in shown:
+            shown.add(stage)
+            click.echo(f"{stage}...", err=True)
+
+    return log
 
 
 @contextmanager

@@ -79,6 +79,14 @@ def open_staged(path: Path) -> Tree:
     return _read_entries(path, _list_index(path), None)
 
 
+def changed_files(path: Path, old: str, new: str) -> tuple[str, ...]:
+    """Return the mesh files that differ between two commit ids, or none if a commit is missing."""
+    done = query_git(
+        path, "diff-tree", "-r", "-z", "--name-only", old, new, "--", ":(glob)*.yaml", *TOP_FOLDERS
+    )
+    return tuple(done.stdout.decode(errors="replace").split("\0")[:-1])
+
+
 def would_commit(path: Path, file: str) -> bool:
     """Return whether `git add --all` includes `file`, which is true if tracked or not ignored."""
     return bool(query_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
