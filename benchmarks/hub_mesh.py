@@ -34,7 +34,7 @@ ADDRESS = "127.0.0.2"
 ASSIGNMENTS = 10
 ISOLATE = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 _MAX_PULLS = 40
-_SUPERUSER = f"run/gitmesh/secrets/postgres@{HUB}/postgres/run/secrets/postgres_password_file"
+SUPERUSER = f"run/gitmesh/secrets/postgres@{HUB}/postgres/run/secrets/postgres_password_file"
 _FAST_POSTGRES = (
     "fsync=off",
     "full_page_writes=off",
@@ -181,7 +181,7 @@ class HubMesh:
         return PostgresServer(
             binaries,
             self.folder / "postgres",
-            root / _SUPERUSER,
+            root / SUPERUSER,
             ADDRESS,
             port,
             log=log,
@@ -189,8 +189,8 @@ class HubMesh:
         )
 
     @contextmanager
-    def caddy(self) -> Iterator[None]:
-        """Run the hub's Caddy."""
+    def caddy(self) -> Iterator[Path]:
+        """Run the hub's Caddy, and yield its admin socket."""
         home = self.folder / "caddy"
         home.mkdir(exist_ok=True)
         self._run(
@@ -219,7 +219,7 @@ class HubMesh:
                     if socket.exists():
                         break
                     time.sleep(0.1)
-                yield
+                yield socket
             finally:
                 server.kill()
 

@@ -13,7 +13,7 @@ import fcntl
 import os
 import stat
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Self
@@ -21,6 +21,8 @@ from typing import Self
 STAGED = ".gitmesh-"
 """The name prefix of staged files and directories."""
 
+_SYNC_EACH = 256
+"""The most files that `write_many` syncs individually."""
 LIMIT = 64 << 20
 """The default read limit in bytes."""
 
@@ -170,6 +172,26 @@ class RootDir:
             return _create_atomically(
                 directory, name, content, mode=mode, owner=owner, full_path=self.shown(relative)
             )
+
+    def write_many(self, files: Mapping[str, bytes], mode: int) -> None:
+        """Write files by path, syncing once if there are many.
+
+        A power cut before this returns can leave any of them truncated, so readers must verify the content.
+        """
+        is_few = len(files) <= _SYNC_EACH
+        for relative, content in files.items():
+            with self._open_parent(relative, make=True) as (directory, name):
+                _create_atomically(
+                    directory,
+                    name,
+                    content,
+                    mode=mode,
+                    owner=None,
+                    full_path=self.shown(relative),
+                    durable=is_few,
+                )
+        if not is_few:
+            os.sync()
 
     def make_directory(self, relative: str, mode: int = 0o755, owner: Owner | None = None) -> bool:
         """Create a directory or update its mode and owner. Return False if `owner` could not be set."""
@@ -372,11 +394,19 @@ def _read_all(descriptor: int, limit: int) -> bytes:
 
 
 def _create_atomically(
-    directory: int, name: str, content: bytes | None, *, mode: int, owner: Owner | None, full_path: str
+    directory: int,
+    name: str,
+    content: bytes | None,
+    *,
+    mode: int,
+    owner: Owner | None,
+    full_path: str,
+    durable: bool = True,
 ) -> bool:
     """Stage and rename a file, or a directory if `content` is None. Return whether `owner` was set."""
     create, discard = (_create_directory, os.rmdir) if content is None else (_create_file, os.unlink)
-    _remove_stale_staging(directory)
+    if durable:  # this lists the directory, which is too slow for each of thousands of files
+        _remove_stale_staging(directory)
     staged, descriptor = _stage(directory, full_path, create)
     try:
         rest = memoryview(content or b"")
@@ -386,8 +416,9 @@ def _create_atomically(
         owned = _try_chown(descriptor, owner, full_path)
         fault("fchmod", full_path)
         os.fchmod(descriptor, mode)
-        fault("fsync", full_path)
-        os.fsync(descriptor)
+        if durable:
+            fault("fsync", full_path)
+            os.fsync(descriptor)
         fault("rename", full_path)
         os.rename(staged, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
@@ -397,7 +428,8 @@ def _create_atomically(
         raise
     finally:
         os.close(descriptor)
-    _sync_directory(directory, full_path)
+    if durable:
+        _sync_directory(directory, full_path)
     return owned
 
 

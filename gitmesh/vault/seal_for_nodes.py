@@ -256,9 +256,8 @@ class Sealer(Struct, frozen=True):
         folder = self.location / _FOLDER / node
         for each in sorted({folder.parent, folder, *((folder / name).parent for name in files)}):
             fsops.make_directory(each, 0o700)
-        for name, blob in files.items():
-            if local.get(name) != blob:
-                fsops.write(folder / name, blob, 0o600)
+        with fsops.RootDir(folder) as root:
+            root.write_many({name: blob for name, blob in files.items() if local.get(name) != blob}, 0o600)
         for name in local.keys() - files.keys():
             fsops.remove(folder / name)
 

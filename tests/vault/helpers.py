@@ -45,7 +45,14 @@ def killed_after(writes: int, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]
             raise Killed
         write(*arguments, **options)
 
+    def failing_many(root: fsops.RootDir, files: Mapping[str, bytes], mode: int) -> None:
+        for name, content in files.items():
+            if next(before) >= writes:
+                raise Killed
+            root.write(name, content, mode)
+
     with monkeypatch.context() as patch:
+        patch.setattr(fsops.RootDir, "write_many", failing_many)
         patch.setattr(fsops, "write", failing)
         yield
 

@@ -239,8 +239,10 @@ class StateStore:
                 self._remove_recursively(f"{ACCEPTED}/{name}")
         for path in (ACCEPTED, f"{ACCEPTED}/{bundle.name}"):
             self._root.make_directory(path, 0o700)
-        for name, blob in documents.items():
-            self._root.write(f"{ACCEPTED}/{bundle.name}/{name}", blob, 0o600)
+        if not self._is_intact(bundle):
+            self._root.write_many(
+                {f"{ACCEPTED}/{bundle.name}/{name}": blob for name, blob in documents.items()}, 0o600
+            )
         # A manifest per bundle keeps it readable after another bundle becomes current.
         self._save(f"{ACCEPTED}/{bundle.name}.json", bundle)
         self._save(_CURRENT, bundle)
@@ -277,9 +279,7 @@ class StateStore:
     def _remove_recursively(self, path: str) -> None:
         found = self._root.stat(path)
         if found is not None and stat.S_ISDIR(found.st_mode):
-            for name in self._root.entries(path):
-                self._remove_recursively(f"{path}/{name}")
-            self._root.remove_directory(path)
+            self._root.remove_tree(path)
         else:
             self._root.remove(path)
 

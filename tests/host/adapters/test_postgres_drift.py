@@ -21,6 +21,7 @@ from gitmesh.host.adapters.base import (
     SessionLimitError,
     login_of,
 )
+from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from tests.host.adapter_benches import PostgresBench, as_admin, consumer, credential, eventually, signed_in
 from tests.host.servers import ADDRESS, ADMIN
@@ -496,3 +497,28 @@ def test_non_ascii_names_work_in_sql_ascii_database(real: PostgresBench) -> None
         admin.run("CREATE TABLE bücher (n int)")
     real.adapter.ensure(real.backend, app, login)
     real.adapter.confirm(real.backend, app, login)
+
+
+@pytest.mark.real
+def test_observation_changes_only_for_the_consumer_that_drifted(real: PostgresBench) -> None:
+    app, other = consumer(), consumer()
+    for each in (app, other):
+        real.adapter.ensure(real.backend, each, credential(each))
+    before = Postgres().observe(real.backend)
+    for statement in (
+        "ALTER ROLE {0}_a PASSWORD 'other'",
+        "ALTER ROLE {0}_a VALID UNTIL '2001-01-01'",
+        "ALTER ROLE {0}_a RESET role",
+        "ALTER ROLE {0} CREATEDB",
+        "GRANT pg_read_all_data TO {0}",
+        "GRANT CONNECT ON DATABASE {0} TO PUBLIC",
+        "ALTER DATABASE {0} SET default_transaction_read_only = on",
+        "CREATE ROLE {0}_b",
+        "DROP ROLE {0}_a",
+        "DROP DATABASE {0}",
+    ):
+        with as_admin(real) as session:
+            session.run(statement.format(app.as_))
+        after = Postgres().observe(real.backend)
+        assert {name for name, _ in before.items() ^ after.items()} == {app.as_}, statement
+        before = after
