@@ -58,6 +58,7 @@ def test_demo_without_postgresql_skips_login(tmp_path: Path, monkeypatch: pytest
     assert "Logged in" not in done.output
     assert done.output.count("gitea@athens is waiting for it") == 2
     assert "deploy 1 is current; no changes" in done.output
+    assert done.output.splitlines()[-1].startswith("  gitmesh overview --serve --repo /")
     git(tmp_path / "hellas/mesh", "push")
 
 

@@ -47,6 +47,7 @@ def troubled(settled: World, tmp_path_factory: pytest.TempPathFactory) -> World:
     report = replace(
         unverified_document(Report, world.files(ref)["report.json"]),
         conditions=(crash,),
+        waiting=(),
         backups=BackupReport({"gitea@athens": backup}),
     )
     world.send(ref, {"report.json": sign_document(report, [world.installed("athens").sign()])})

@@ -53,7 +53,7 @@ def get(server: OverviewServer, path: str = "/", host: str = "localhost:1234") -
         ("services/umami@sparta.html", "problems", ["node-silent"]),
         ("nodes/sparta.html", "affected", ["gitea@athens"]),
         ("deploys/2.html", "plan", ["recreate gitea", "env.GREETING"]),
-        ("deploys/2.html", "progress", ["pending<", "down<"]),
+        ("deploys/2.html", "progress", ["pending<", "failed<"]),
     ],
 )
 def test_page_content(files: dict[str, bytes], page: str, id_: str, expected: list[str]) -> None:
