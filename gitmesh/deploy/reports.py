@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct, json
 
 from gitmesh.core.model.format_versions import can_read
 from gitmesh.deploy.remote_state import Origin, RemoteState
-from gitmesh.repo.git.objects import MalformedCommitError, read_file
-from gitmesh.repo.git.transport import fetch
+from gitmesh.repo.git.objects import MalformedCommitError, file_reader, read_file
+from gitmesh.repo.git.transport import MAX_GLOB_REFS, fetch
 from gitmesh.trust.documents import Approval, NodeState, Report, Slice
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT, Head, open_slice_among, open_slices, verify_report
@@ -27,23 +27,48 @@ class Acknowledgements(Struct, frozen=True):
     missing: Mapping[str, str]
 
 
+class ReportHeader(Struct, frozen=True):
+    """The fields that every deploy checks in every node's report."""
+
+    client: str
+    deploy_seq: int
+    deploy_sha256: str
+
+
+class _Envelope(Struct, frozen=True):
+    payload: bytes
+
+
+def _unverified_header(blob: bytes) -> ReportHeader:
+    return json.decode(json.decode(blob, type=_Envelope).payload, type=ReportHeader)
+
+
 def fetch_verified_reports(
-    origin: Origin, remote_state: RemoteState, head: Head, nodes: Collection[str]
+    origin: Origin,
+    remote_state: RemoteState,
+    head: Head,
+    nodes: Collection[str],
+    only: Callable[[ReportHeader], bool] | None = None,
 ) -> list[Report]:
     """Return the valid reports of `nodes`. Raise `RepoError` if the mailbox is unreachable.
 
     A node whose slice was altered on origin is skipped, so that it cannot block the deploy that repairs it.
+    `only` selects the reports worth verifying. A forged header can merely hide an invalid report.
     """
-    refs = _fetch_mailbox_refs(origin, remote_state, [_REPORTS.replace("*", node) for node in nodes])
-    found = []
+    # git compares every refspec with every ref, so many nodes are fetched with one pattern.
+    names = [_REPORTS] if len(nodes) > MAX_GLOB_REFS else [_REPORTS.replace("*", node) for node in nodes]
+    refs = _fetch_mailbox_refs(origin, remote_state, names)
+    found, read = [], file_reader(origin.cache)
     for node in sorted(nodes):
         commit = refs.get(_REPORTS.replace("*", node))
         if commit is None or f"nodes/{node}/slice.json" not in remote_state.seen.files:
             continue
-        with suppress(MalformedCommitError, VerificationError):
+        with suppress(MalformedCommitError, VerificationError, DecodeError, ValueError, RecursionError):
+            blob = read(commit, "report.json", MAX_MAILBOX_DOCUMENT)
+            if blob is None or (only and not only(_unverified_header(blob))):
+                continue
             slice_ = open_slice_among(remote_state.seen.files, head.approval, node)
-            blob = read_file(origin.cache, commit, "report.json", MAX_MAILBOX_DOCUMENT)
-            if blob is not None and slice_.state is not NodeState.REVOKED:
+            if slice_.state is not NodeState.REVOKED:
                 found.append(verify_report(blob, slice_, head.trusted.root.mesh)[0])
     return found
 
@@ -73,12 +98,13 @@ def outdated_nodes(origin: Origin, remote_state: RemoteState, formats: str) -> d
         for name, node in remote_state.mesh.nodes.items()
         if node.keys and (node.pause.ends <= origin.now if node.pause else node.state == "active")
     }
+    old = fetch_verified_reports(
+        origin, remote_state, head, epochs, lambda each: not can_read(each.client, formats)
+    )
     return {
         each.node: each.client
-        for each in (fetch_verified_reports(origin, remote_state, head, epochs) if epochs else ())
-        if not can_read(each.client, formats)
-        and origin.now - each.issued < REPORT_TIMEOUT
-        and each.epoch == epochs[each.node]
+        for each in old
+        if origin.now - each.issued < REPORT_TIMEOUT and each.epoch == epochs[each.node]
     }
 
 

@@ -89,16 +89,20 @@ def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
     if head is None or not epochs:
         return
     try:
-        node_reports = fetch_verified_reports(origin, remote_state, head, epochs)
+        node_reports = fetch_verified_reports(
+            origin,
+            remote_state,
+            head,
+            epochs,
+            only=lambda each: each.deploy_seq >= head.deploy.seq and each.deploy_sha256 != head.deploy_sha256,
+        )
     except DamagedRepoError:
         raise
     except RepoError:
         return
     for each in node_reports:
         seq = each.deploy_seq
-        if each.epoch != epochs[each.node] or each.deploy_sha256 == head.deploy_sha256:
-            continue
-        if head.deploy.seq <= seq < IMPLAUSIBLE_SEQ:
+        if each.epoch == epochs[each.node] and seq < IMPLAUSIBLE_SEQ:
             if origin.fetch_state(readers=False).seen.commit != remote_state.seen.commit:
                 raise PushRaceError({"deploy": "another deploy was published first"})
             has = (

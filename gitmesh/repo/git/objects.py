@@ -12,13 +12,14 @@ import os
 import re
 import shlex
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from gitmesh.core.model import size_limits
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
+from gitmesh.repo.git.tree import blob_id
 
 if TYPE_CHECKING:
     from pygit2 import Oid, Repository
@@ -101,7 +102,15 @@ def read_file(repo_path: Path, commit: str, path: str, limit: int = size_limits.
     Raises `MalformedCommitError` for an irregular or oversized file, `DamagedRepoError` for a missing or
     broken object.
     """
-    store = _ObjectStore(repo_path)
+    return file_reader(repo_path)(commit, path, limit)
+
+
+def file_reader(repo_path: Path) -> Callable[[str, str, int], bytes | None]:
+    """Return `read_file` for one repository, which is opened only once."""
+    return functools.partial(_read_file, _ObjectStore(repo_path))
+
+
+def _read_file(store: _ObjectStore, commit: str, path: str, limit: int) -> bytes | None:
     tree = store.tree_of(commit)
     *folders, name = path.split("/")
     for folder in folders:
@@ -214,7 +223,9 @@ def _write_tree(repo: Repository, folder: Mapping[str, Any]) -> Oid:
     builder = repo.TreeBuilder()
     for name, content in folder.items():
         if isinstance(content, bytes):
-            builder.insert(name, repo.create_blob(content), _PLAIN)
+            # Hashing a stored file here is several times faster than in libgit2.
+            known = blob_id(content)
+            builder.insert(name, known if repo.odb.exists(known) else repo.create_blob(content), _PLAIN)
         else:
             builder.insert(name, _write_tree(repo, content), _FOLDER)
     return builder.write()
@@ -244,7 +255,7 @@ class _ObjectStore:
         This avoids libgit2 (1.9.7), which hangs on a truncated loose object.
         """
         try:
-            with (self.folder / oid[:2] / oid[2:]).open("rb") as file:
+            with open(f"{self.folder}/{oid[:2]}/{oid[2:]}", "rb", buffering=0) as file:  # noqa: PTH123 - faster
                 packed = file.read(min(os.fstat(file.fileno()).st_size, limit + limit // 1000 + _HEADER))
             inflate = zlib.decompressobj()
             raw = inflate.decompress(packed, limit + _HEADER)
