@@ -44,7 +44,10 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("pin gitea@athens web ", ["caddy@delphi"]),
         ("pin nobody@athens ", []),
         ("pin gitea@athens nothing ", []),
-        ("set gitea@athens ", ["title", "web.name", "workers"]),
+        (
+            "set gitea@athens ",
+            ["env.", "limits.cpus", "limits.memory", "limits.nofile", "title", "web.name", "workers"],
+        ),
         ("set gitea@athens w", ["web.name", "workers"]),
         ("assign ", ["caddy", "gitea", "gitmesh-vault", "postgres"]),
         ("assign gitea ", ["athens", "delphi", "sparta"]),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import takewhile
 from pathlib import Path
 
 import click
@@ -19,9 +20,19 @@ from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.mesh import Json
 
 
+class _TakesDashedValues(click.Command):
+    """A command without short options, because Click would find `-h` in a value such as `-Xshare:off`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Treat `-h` as `--help` only if it is a whole argument before `--`."""
+        wants_help = "-h" in takewhile(lambda each: each != "--", args)
+        return super().parse_args(ctx, ["--help"] if wants_help else args)
+
+
 @click.command(
     "set",
-    context_settings={"ignore_unknown_options": True},
+    cls=_TakesDashedValues,
+    context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]},
     epilog="Example: gitmesh set gitea@athens web.name git.example.org",
 )
 @click.argument("assignment", metavar="ASSIGNMENT|MODULE", shell_complete=completers.assignments_and_modules)

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
+from hashlib import sha256
 from typing import TypeVar
-from zlib import crc32
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -47,8 +47,9 @@ class SettingKey(Struct, frozen=True):
 
     @property
     def secret_requirement(self) -> str:
-        """Return a name that is valid in a secret's ID. The checksum keeps `A_B` and `a__b` apart."""
-        return f"{re.sub('[^a-z0-9]+', '-', self.text.lower())[:40]}-{crc32(self.text.encode()):08x}"
+        """Return a name that is valid in a secret's ID. The digest keeps `A_B` and `a__b` apart."""
+        digest = sha256(self.text.encode()).hexdigest()[:8]
+        return f"{re.sub('[^a-z0-9]+', '-', self.text.lower())[:40]}-{digest}"
 
 
 class Setting(Struct, frozen=True):

@@ -49,7 +49,9 @@ def containers(mesh, node="athens"):
     return build_declarations(resolved(mesh))[node].assignments[f"app@{node}"].runs
 
 
-@pytest.mark.parametrize("text", ["${key:value} $${x}", "010", "no", "'a' # b: [c]", "", " é ", "-Xmx1g"])
+@pytest.mark.parametrize(
+    "text", ["${key:value} $${x}", "010", "no", "'a' # b: [c]", "", " é ", "-Xshare:off"]
+)
 def test_variable_is_literal_and_removable(mesh, text):
     before = containers(mesh)
     set_value("app@athens", "env.TZ", text)
