@@ -72,7 +72,7 @@ def _confirm_secrets(fixture: BenchmarkMesh) -> None:
     deployed = read_files(fixture.origin, _git(fixture.origin, "rev-parse", "deploy"))
     root = fixture.trust_root()
     for number, (node, key) in enumerate(fixture.keys.items()):
-        secrets = read_slice(deployed[f"nodes/{node}/slice.json"]).secrets
+        secrets = read_slice(deployed[f"nodes/{node}/slice.json"], deployed, f"nodes/{node}/").secrets
         confirms = {each: Confirm("a", 1, applied=True, authenticated=True, stopped=True) for each in secrets}
         blob = seal_confirms(
             confirms,

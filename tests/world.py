@@ -28,6 +28,8 @@ from gitmesh.repo.git.objects import read_files, write_commit
 from gitmesh.repo.git.transport import Update, init_bare, push
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.yaml.edit import put
+from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
+from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
 from gitmesh.trust.seal import seal_confirms
@@ -211,6 +213,17 @@ class World:
     def deployed(self) -> dict[str, bytes]:
         """Return the files of the deploy branch."""
         return self.files("refs/heads/deploy")
+
+    def joined(self) -> dict[str, bytes]:
+        """Return the deploy branch's declarations and slices, each joined with its parts into one file."""
+        files, found = self.deployed(), {}
+        for path, blob in files.items():
+            match path.split("/"):
+                case ["nodes", node, "declaration.json"]:
+                    found[path] = declaration_blob(read_declaration(blob, files, f"nodes/{node}/"))
+                case ["nodes", node, "slice.json"]:
+                    found[path] = unsigned_bytes(read_slice(blob, files, f"nodes/{node}/"))
+        return found
 
     def send(self, ref: str, files: Mapping[str, bytes] | None) -> None:
         """Force-push `files` to a ref on origin, or delete the ref if `files` is None."""

@@ -106,7 +106,7 @@ def _read_store_status(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState
             "no vault runs on this node: its approved declaration has no vault store", "gitmesh pull"
         )
     try:
-        node_slice = read_slice(files.get("slice.json", b""))
+        node_slice = read_slice(files.get("slice.json", b""), files)
     except VerificationError as error:
         raise CommandError(error.message, "gitmesh pull") from None
     store = Store(store_path, root / KEYS / "age", ())

@@ -19,6 +19,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.content import (
     RECORD_PATH,
     approved_record,
+    bound_files,
     build_deploy_files,
     full_record,
     unsigned_files,
@@ -255,10 +256,6 @@ def _differing_paths(expected: Mapping[str, bytes], files: Mapping[str, bytes]) 
     The declaration of a node without a slice may be absent: it is not approved, so renewals omit it.
     """
     published = unsigned_files(files)
-    for path in expected.keys() | published.keys():
-        slice_ = path.removesuffix("declaration.json") + "slice.json"
-        shown = path.endswith("/declaration.json") and slice_ not in expected
-        if expected.get(path) != published.get(path) and not (
-            shown and path in expected and path not in published
-        ):
+    for path in bound_files(expected).keys() | published.keys():
+        if expected.get(path) != published.get(path):
             yield path

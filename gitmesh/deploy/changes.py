@@ -29,8 +29,9 @@ from gitmesh.core.model.declaration import (
     SecretHole,
 )
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.network import NETWORK_PATH, Network
 from gitmesh.trust import canonical
-from gitmesh.trust.declaration_bytes import read_declaration
+from gitmesh.trust.declaration_bytes import network_blob, read_declaration, read_network
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import Slice, SliceSecret
 
@@ -71,14 +72,18 @@ def sensitive_changes(before: Mapping[str, bytes], after: Mapping[str, bytes]) -
 def _collect_facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
     """Return the security-sensitive values in a deploy's files, keyed by (category, subject)."""
     found: dict[tuple[str, str], list[str]] = {}
+    # The network is listed once, instead of under each node.
+    parts = {**files, NETWORK_PATH: network_blob(Network())}
     for path, blob in files.items():
         match path.split("/"):
-            case ["nodes", _, "slice.json"]:
-                facts = _slice_facts(read_slice(blob))
-            case ["nodes", _, "declaration.json"]:
-                facts = _declaration_facts(read_declaration(blob))
+            case ["nodes", node, "slice.json"]:
+                facts = _slice_facts(read_slice(blob, parts, f"nodes/{node}/"))
+            case ["nodes", node, "declaration.json"]:
+                facts = _declaration_facts(read_declaration(blob, parts, f"nodes/{node}/"))
+            case ["network.json"]:
+                facts = _network_facts(read_network(blob))
             case _:
-                continue  # shards, the record, and handed files, whose digests are in slices
+                continue  # parts, shards, the record, and handed files, whose digests are in slices
         for title, subject, fact in facts:
             values = found.setdefault((title, subject), [])
             if fact not in values:  # a secret appears in the slice of every recipient
@@ -110,16 +115,19 @@ def _describe_secret(secret: SliceSecret) -> str:
     )
 
 
+def _network_facts(network: Network) -> Iterator[Fact]:
+    yield from _remaining_facts(encode(network), "network", ("peers",))
+    for name, peer in network.peers.items():
+        yield "keys", f"{name} as a WireGuard peer", _format_json(encode(peer))
+
+
 def _declaration_facts(declaration: Declaration) -> Iterator[Fact]:
     # The constraints on secrets and answers repeat their own nodes' slices and contracts.
     rest = replace(declaration, assignments={}, secrets={}, answers={})
-    yield from _remaining_facts(encode(rest), declaration.node, ("node", "wireguard"))
+    yield from _remaining_facts(encode(rest), declaration.node, ("node", "wireguard", "hosts", "renamed"))
+    yield from _network_facts(Network(declaration.hosts, declaration.renamed))
     if declaration.wireguard is not None:
-        peers = ", ".join(declaration.wireguard.peers) or "nobody"
-        yield "ports", f"{declaration.node} WireGuard", f"{declaration.wireguard.port}/udp, for {peers}"
-        # Keyed by peer only, so that an entry shared by all nodes is shown once.
-        for name, peer in declaration.wireguard.peers.items():
-            yield "keys", f"{name} as a WireGuard peer", _format_json(encode(peer))
+        yield "ports", f"{declaration.node} WireGuard", f"{declaration.wireguard.port}/udp"
     yield from chain.from_iterable(
         _assignment_facts(id_, spec) for id_, spec in declaration.assignments.items()
     )

@@ -6,24 +6,27 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.declare.network import build_network
 from gitmesh.core.model import size_limits
+from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.slices import build_shards, build_slices
 from gitmesh.trust import canonical
-from gitmesh.trust.declaration_bytes import declaration_blob
-from gitmesh.trust.document_bytes import read_shard, unsigned_bytes
+from gitmesh.trust.declaration_bytes import declaration_files, network_blob
+from gitmesh.trust.document_bytes import read_shard, slice_files, unsigned_bytes
 from gitmesh.trust.documents import Approval, Slice, shard_of
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among
+from gitmesh.trust.parts import DECLARATION, SLICE, verified_parts
+from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among, verified_network
 
 RECORD_PATH = "record.json"
 SIGNED_PATHS = ("approval.json", "deploy.json")
 """The two signed documents, whose digests cover all other files."""
 _SHARD = "shards/"
-_DECLARATION = "/declaration.json"
 
 
 def build_deploy_files(resolution: Resolution, files: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -31,20 +34,26 @@ def build_deploy_files(resolution: Resolution, files: Mapping[str, bytes]) -> di
 
     `files` are main's files. Handed files that a slice references are copied from them unchanged.
     """
-    declarations = build_declarations(resolution)
-    declared = {name: declaration_blob(each) for name, each in declarations.items()}
-    found = {f"nodes/{name}/declaration.json": blob for name, blob in declared.items()}
+    declarations, formats = build_declarations(resolution), resolution.formats
+    found = {NETWORK_PATH: network_blob(build_network(resolution.mesh))} if can_read(formats, V0_3) else {}
+    for name, declaration in declarations.items():
+        found |= _in_node_folder(name, declaration_files(declaration, formats))
+    declared = {name: found[f"nodes/{name}/declaration.json"] for name in declarations}
     by_node = build_slices(resolution, declarations, declared)
-    slice_blobs = {name: canonical.encode(each) for name, each in by_node.items()}
-    found |= {f"nodes/{name}/slice.json": blob for name, blob in slice_blobs.items()}
-    found |= {
-        f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in build_shards(slice_blobs).items()
-    }
+    for name, slice_ in by_node.items():
+        found |= _in_node_folder(name, slice_files(slice_, formats))
+    slice_blobs = {name: found[f"nodes/{name}/slice.json"] for name in by_node}
+    shards = build_shards(slice_blobs, found.get(NETWORK_PATH))
+    found |= {f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in shards.items()}
     found |= {
         path: files[path] for path in map(_handed_path, _handed_names(by_node.values())) if path in files
     }
     found[RECORD_PATH] = canonical.encode(to_json(resolution.record, resolution.mesh.id))
     return found
+
+
+def _in_node_folder(node: str, files: Mapping[str, bytes]) -> dict[str, bytes]:
+    return {f"nodes/{node}/{path}": blob for path, blob in files.items()}
 
 
 def unsigned_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -61,7 +70,7 @@ def bound_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
     return {
         path: blob
         for path, blob in files.items()
-        if not path.endswith(_DECLARATION) or f"{path.removesuffix(_DECLARATION)}/slice.json" in files
+        if not path.startswith("nodes/") or f"nodes/{path.split('/')[1]}/slice.json" in files
     }
 
 
@@ -98,7 +107,7 @@ def approved_slice(files: Mapping[str, bytes], approval: Approval, node: str) ->
 
 
 def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
-    """Return the approved record, shards, slices, declarations and handed files, which a renewal republishes.
+    """Return the approved record, shards, network, node files and handed files, which a renewal republishes.
 
     Raises `VerificationError` if a file is altered or missing. Only handed files may be missing, because
     older deploys did not include them.
@@ -112,7 +121,8 @@ def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
                 VerificationReason.DIGEST, f"shard {name}: content does not match the approval"
             )
         found[f"{_SHARD}{name}.json"] = shard
-        for node in read_shard(shard):
+        found |= verified_network(shard, files)
+        for node in read_shard(shard).nodes:
             node_files, slice_ = _verify_node_files(files, head.approval, node, shard)
             found |= node_files
             found |= _verify_handed_files(files, slice_)
@@ -123,11 +133,14 @@ def _verify_node_files(
     files: Mapping[str, bytes], approval: Approval, node: str, shard: bytes | None
 ) -> tuple[dict[str, bytes], Slice]:
     """Return a node's approved files by path and its decoded slice. Raises `VerificationError`."""
-    path, place = f"nodes/{node}/slice.json", f"nodes/{node}/declaration.json"
+    folder = f"nodes/{node}/"
+    path, place = f"{folder}slice.json", f"{folder}declaration.json"
     found = {path: files.get(path, b""), place: files.get(place, b"")}
-    slice_ = open_slice(approval, node, shard, found[path])
+    slice_ = open_slice(approval, node, shard, found[path], files, folder=folder)
     if canonical.digest(found[place]) != slice_.declaration_sha256:
         raise VerificationError(VerificationReason.DIGEST, f"{place}: content does not match the approval")
+    found |= verified_parts(SLICE, found[path], files, folder)
+    found |= verified_parts(DECLARATION, found[place], files, folder)
     return found, slice_
 
 

@@ -18,7 +18,7 @@ from gitmesh.repo.git.history import files_at, removed_files
 from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.transport import DamagedRepoError
 from gitmesh.trust.anchor import root_chain
-from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.document_bytes import read_slice_index
 from gitmesh.trust.documents import NodeState, Slice
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.succession import PENDING_ROOT_PATH
@@ -159,9 +159,9 @@ def readmission_hint(epoch: int) -> str:
 
 
 def unverified_slice(files: Mapping[str, bytes], node: str) -> Slice | None:
-    """Decode the node's slice without verification. Return None if it is missing or malformed."""
+    """Decode the node's slice without its parts or verification. Return None if missing or malformed."""
     try:
-        return read_slice(files.get(f"nodes/{node}/slice.json", b""))
+        return read_slice_index(files.get(f"nodes/{node}/slice.json", b""))
     except VerificationError:
         return None
 
@@ -190,5 +190,5 @@ def _revoked_slices(deployed: Mapping[str, bytes], repo: Path, deploy: str) -> I
     current = (blob for path, blob in deployed.items() if fnmatchcase(path, _SLICES))
     for blob in chain(current, removed_files(repo, deploy, _SLICES)):
         with suppress(VerificationError):
-            if _REVOKED in blob and (found := read_slice(blob)).state is NodeState.REVOKED:
+            if _REVOKED in blob and (found := read_slice_index(blob)).state is NodeState.REVOKED:
                 yield found

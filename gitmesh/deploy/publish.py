@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.repo.git.objects import (
     descends,
     folders_of,
@@ -93,14 +94,17 @@ def fetch_deploy_refs(
 def split_by_reader_ref(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
     """Group the deploy branch's files by the head, shard or node ref that publishes them."""
     refs: dict[str, dict[str, bytes]] = {}
+    network = {NETWORK_PATH: files[NETWORK_PATH]} if NETWORK_PATH in files else {}
     for path, blob in files.items():
         match path.split("/"):
             case ["approval.json" | "deploy.json"] | ["trust", _]:
                 refs.setdefault(FRESH_REF, {})[path] = blob
             case ["shards", name]:
-                refs[shard_ref(name.removesuffix(".json"))] = {"shard.json": blob}
+                refs[shard_ref(name.removesuffix(".json"))] = {"shard.json": blob, **network}
             case ["nodes", node, "slice.json" | "declaration.json" as name]:
                 refs.setdefault(node_ref(node), {})[name] = blob
+            case ["nodes", node, "slice" | "declaration" as folder, name]:
+                refs.setdefault(node_ref(node), {})[f"{folder}/{name}"] = blob
             case _:
                 pass
     # A node that has not enrolled has only an informational declaration, so it gets no ref.

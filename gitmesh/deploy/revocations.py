@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from gitmesh.core.model.mesh import Json
-from gitmesh.deploy.irreversible import unverified_slice
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import commits
 from gitmesh.repo.yaml import document
 from gitmesh.trust.anchor import root_chain
-from gitmesh.trust.documents import Root, VaultRole
+from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.documents import Root, SliceSecret, VaultRole
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.succession import PENDING_ROOT_PATH, read_pending_root
 
@@ -89,14 +89,20 @@ def _nodes_revoked_since(remote_state: RemoteState, state: RemoteState) -> Itera
 
 def _secret_generations(files: Mapping[str, bytes], node: str) -> set[tuple[str, int]]:
     """Return (secret id, generation) for each secret in the node's slice."""
-    found = unverified_slice(files, node)
-    return set() if found is None else {(id_, each.generation) for id_, each in found.secrets.items()}
+    return {(id_, each.generation) for id_, each in _unverified_secrets(files, node).items()}
+
+
+def _unverified_secrets(files: Mapping[str, bytes], node: str) -> Mapping[str, SliceSecret]:
+    """Return the secrets in the node's slice, or none if it is missing or malformed."""
+    try:
+        return read_slice(files.get(f"nodes/{node}/slice.json", b""), files, f"nodes/{node}/").secrets
+    except VerificationError:
+        return {}
 
 
 def _reveal_requests(files: Mapping[str, bytes], vault: str) -> set[tuple[str, str]]:
     """Return (secret id, recipient key without comment) for each reveal in the vault node's slice."""
-    found = unverified_slice(files, vault)
-    secrets = {} if found is None else found.secrets
+    secrets = _unverified_secrets(files, vault)
     return {(id_, " ".join(each.reveal.split()[:2])) for id_, each in secrets.items() if each.reveal}
 
 

@@ -24,10 +24,11 @@ from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, remov
 from gitmesh.repo.git.objects import folders_of
 from gitmesh.trust import canonical
 from gitmesh.trust.anchor import root_chain
-from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.document_bytes import read_slice_index
 from gitmesh.trust.documents import NodeState, Root, SecretKind, shard_of
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
+from gitmesh.trust.parts import SLICE, join_document, part_digests
 from gitmesh.trust.people import is_person_key
 
 
@@ -228,7 +229,7 @@ class DeployHistory:
         if remote_state.seen.commit is None:
             return
         last = (
-            read_slice(each)
+            read_slice_index(each)
             for each in removed_files(remote_state.cache, remote_state.seen.commit, "nodes/*/slice.json")
         )
         signing_keys = _node_signing_keys(mesh)
@@ -257,7 +258,7 @@ def _is_still_member(
     new = set(folders_of(cache, after.commit, "nodes")) - set(folders_of(cache, before.commit, "nodes"))
     places = [f"{before.commit}:nodes/{node}", *(f"{after.commit}:nodes/{each}" for each in new)]
     blobs = files_at(cache, [f"{each}/slice.json" for each in places])
-    own_key, *others = (read_slice(each).sign for each in blobs if each is not None)
+    own_key, *others = (read_slice_index(each).sign for each in blobs if each is not None)
     return own_key in others or own_key in signing_keys
 
 
@@ -376,7 +377,10 @@ def _verified_slices_and_records(deploys: Sequence[_PastDeploy], node: str) -> I
         _check_digest(canonical.digest(shard), approval["shards"][name], deployed)
         _check_digest(canonical.digest(slice_), json.loads(shard)["nodes"].get(node), deployed)
         _check_digest(canonical.digest(record), approval["record_sha256"], deployed)
-        yield json.loads(slice_), json.loads(record)
+        paths = [SLICE.part_path(each) for each in part_digests(slice_)]
+        blobs = files_at(cache, [f"{deployed.commit}:nodes/{node}/{each}" for each in paths])
+        parts = {path: blob or b"" for path, blob in zip(paths, blobs, strict=True)}
+        yield join_document(SLICE, json.loads(slice_), parts), json.loads(record)
 
 
 def _check_digest(digest: str, approved: str, deployed: _PastDeploy) -> None:
@@ -395,9 +399,9 @@ def _previous_names(deploys: Sequence[_PastDeploy], node: str) -> Iterator[str]:
         names = sorted(folders_of(before.cache, before.commit, "nodes"))
         (own_slice,) = files_at(before.cache, [f"{after.commit}:nodes/{node}/slice.json"])
         others = files_at(before.cache, [f"{before.commit}:nodes/{each}/slice.json" for each in names])
-        sign = read_slice(own_slice or b"").sign
+        sign = read_slice_index(own_slice or b"").sign
         yield from (
             name
             for name, blob in zip(names, others, strict=True)
-            if blob is not None and read_slice(blob).sign == sign
+            if blob is not None and read_slice_index(blob).sign == sign
         )

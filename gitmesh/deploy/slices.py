@@ -53,13 +53,14 @@ def shard_count(nodes: int) -> int:
     return count
 
 
-def build_shards(slice_blobs: Mapping[str, bytes]) -> dict[str, Slices]:
-    """Distribute the slices' digests over shards and return the shards by number."""
+def build_shards(slice_blobs: Mapping[str, bytes], network: bytes | None = None) -> dict[str, Slices]:
+    """Distribute the slices' digests over shards that also bind `network`. Return them by number."""
     count = shard_count(len(slice_blobs))
     found: dict[str, dict[str, str]] = {str(number): {} for number in range(count)}
     for node, blob in sorted(slice_blobs.items()):
         found[shard_of(node, count)][node] = canonical.digest(blob)
-    return {number: Slices(nodes) for number, nodes in found.items()}
+    digest = None if network is None else canonical.digest(network)
+    return {number: Slices(nodes, digest) for number, nodes in found.items()}
 
 
 def _slice_fields(

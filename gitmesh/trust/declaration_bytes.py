@@ -2,25 +2,86 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import TypeVar
+
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.format_versions import V0_3, can_read
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.network import NETWORK_PATH, Network, with_network, without_network
 from gitmesh.trust import canonical
 from gitmesh.trust.canonical import NotCanonicalError
 from gitmesh.trust.document_bytes import check_version
 from gitmesh.trust.errors import VerificationError, VerificationReason
+from gitmesh.trust.parts import (
+    DECLARATION,
+    NONE,
+    PARTS,
+    join_document,
+    require_file,
+    split_document,
+    without_parts,
+)
+
+_Document = TypeVar("_Document")
 
 
 def declaration_blob(declaration: Declaration) -> bytes:
-    """Encode a declaration as it is approved and published. Raises `NotCanonicalError`."""
+    """Encode a declaration as one file, as in the formats before 0.3.0. Raises `NotCanonicalError`."""
     return canonical.encode(encode_document(declaration))
 
 
-def read_declaration(blob: bytes) -> Declaration:
-    """Decode an approved declaration. Raises `VerificationError`: malformed, version."""
+def declaration_files(
+    declaration: Declaration, formats: str, kept: Mapping[str, str] = NONE
+) -> dict[str, bytes]:
+    """Return a declaration's published files, by path in its node's folder. See `split_document`."""
+    if not can_read(formats, V0_3):
+        return {"declaration.json": declaration_blob(declaration)}
+    return split_document(DECLARATION, encode_document(without_network(declaration)), kept)
+
+
+def network_blob(network: Network) -> bytes:
+    return canonical.encode(encode_document(network))
+
+
+def read_declaration(blob: bytes, files: Mapping[str, bytes] = NONE, folder: str = "") -> Declaration:
+    """Decode an approved declaration with its parts and the network, which the caller has verified.
+
+    Raises `VerificationError`: malformed, version, missing, digest.
+    """
+    value = _parse(blob, "declaration")
+    if PARTS not in value:
+        return _decode(Declaration, value, "declaration")
+    network = read_network(require_file(files.get(NETWORK_PATH), NETWORK_PATH, size_limits.PART))
+    value = join_document(DECLARATION, value, files, folder)
+    return with_network(_decode(Declaration, value, "declaration"), network)
+
+
+def read_declaration_index(blob: bytes) -> Declaration:
+    """Decode a declaration without its parts and the network. Raises like `read_declaration`."""
+    return _decode(Declaration, without_parts(_parse(blob, "declaration")), "declaration")
+
+
+@lru_cache(maxsize=2)
+def read_network(blob: bytes) -> Network:
+    """Decode the network, once for all declarations of a deploy. Raises like `read_declaration`."""
+    return _decode(Network, _parse(blob, "network"), "network")
+
+
+def _parse(blob: bytes, name: str) -> Json:
     try:
         value = canonical.decode(blob, size_limits.DECLARATION)
-        check_version(value, "the declaration")
-        return decode_document(Declaration, value, "declaration")
-    except (NotCanonicalError, DecodeError) as error:
-        raise VerificationError(VerificationReason.MALFORMED, f"the declaration: {error}") from None
+    except NotCanonicalError as error:
+        raise VerificationError(VerificationReason.MALFORMED, f"the {name}: {error}") from None
+    check_version(value, f"the {name}")
+    return value
+
+
+def _decode(kind: type[_Document], value: Json, name: str) -> _Document:
+    try:
+        return decode_document(kind, value, name)
+    except DecodeError as error:
+        raise VerificationError(VerificationReason.MALFORMED, f"the {name}: {error}") from None

@@ -7,10 +7,12 @@ digest in a signed one: see `read_slice`, `read_shard` and `declaration_bytes.re
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
 from typing import ClassVar, Protocol, TypeVar
 
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import VERSION, DecodeError, decode_document, encode_document
+from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.trust import canonical
 from gitmesh.trust.canonical import NotCanonicalError
@@ -18,6 +20,7 @@ from gitmesh.trust.documents import Slice, Slices
 from gitmesh.trust.envelope import DocumentKind, open_envelope, read_unverified, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
+from gitmesh.trust.parts import NONE, SLICE, join_document, split_document, without_parts
 from gitmesh.trust.sshsig import VerifyingKey
 
 
@@ -107,19 +110,35 @@ def unsigned_bytes(document: Slice | Slices) -> bytes:
     return canonical.encode(encode_document(document, strict=True))
 
 
-def read_slice(blob: bytes) -> Slice:
-    """Decode a slice without checking its digest. Raises `VerificationError`: malformed, version."""
-    return _read_unsigned(Slice, blob, "slice", size_limits.SLICE)
+def slice_files(value: Json, formats: str, kept: Mapping[str, str] = NONE) -> dict[str, bytes]:
+    """Return a slice's published files, by path in its node's folder. See `split_document`."""
+    if not can_read(formats, V0_3):
+        return {"slice.json": canonical.encode(value)}
+    return split_document(SLICE, value, kept)
 
 
-def read_shard(blob: bytes, limit: int = canonical.DEFAULT_LIMIT) -> Mapping[str, str]:
-    """Decode a shard into slice digests by node. Raises `VerificationError`: malformed, version."""
-    return _read_unsigned(Slices, blob, "shard", limit).nodes
+def read_slice(blob: bytes, files: Mapping[str, bytes] = NONE, folder: str = "") -> Slice:
+    """Decode a slice with its parts, without checking the digest of `blob`.
+
+    Raises `VerificationError`: malformed, version, missing, digest.
+    """
+    index = _parse(blob, "slice", size_limits.SLICE)
+    return _decode_versioned(Slice, join_document(SLICE, index, files, folder), "slice")
 
 
-def _read_unsigned(kind: type[Noun], blob: bytes, name: str, limit: int) -> Noun:
+def read_slice_index(blob: bytes) -> Slice:
+    """Decode a slice without its parts, for the node's keys and state. Raises like `read_slice`."""
+    return _decode_versioned(Slice, without_parts(_parse(blob, "slice", size_limits.SLICE)), "slice")
+
+
+@lru_cache(maxsize=256)
+def read_shard(blob: bytes, limit: int = canonical.DEFAULT_LIMIT) -> Slices:
+    """Decode a shard, once for all of its nodes. Raises `VerificationError`: malformed, version."""
+    return _decode_versioned(Slices, _parse(blob, "shard", limit), "shard")
+
+
+def _parse(blob: bytes, name: str, limit: int) -> Json:
     try:
-        payload = canonical.decode(blob, limit)
+        return canonical.decode(blob, limit)
     except NotCanonicalError as error:
         raise VerificationError(VerificationReason.MALFORMED, f"{error}", document=name) from None
-    return _decode_versioned(kind, payload, name)

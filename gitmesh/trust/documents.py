@@ -282,6 +282,7 @@ class Slices(Struct, frozen=True):
     """A shard: the slice digests of a group of nodes, unsigned and bound by the approval."""
 
     nodes: Mapping[Name, Digest]
+    network_sha256: Digest | None = None
 
 
 # --- documents written by the vault and the nodes ------------------------------------------------------

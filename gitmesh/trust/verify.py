@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 
 from msgspec import Struct, field
 from msgspec.structs import asdict, replace
@@ -16,12 +17,14 @@ from gitmesh import __version__
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
-from gitmesh.core.model.declaration import AnswersSpec
+from gitmesh.core.model.declaration import AnswersSpec, Declaration
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json
 from gitmesh.core.model.rotation import SecretVersion
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import IMPLAUSIBLE_SEQ, NEVER_SEEN, Counters, HighWaterMark
+from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_shard, read_signed, read_slice
 from gitmesh.trust.documents import (
     Answers,
@@ -37,6 +40,7 @@ from gitmesh.trust.documents import (
 )
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import raw_signing_key
+from gitmesh.trust.parts import DECLARATION, NONE, SLICE, require_digest, require_file, verified_parts
 from gitmesh.trust.root import TrustedRoot, check_root, next_root, root_version_of
 from gitmesh.trust.sshsig import raw_key, verifying_keys
 from gitmesh.trust.vault_index import VaultIndex
@@ -56,6 +60,8 @@ class Bundle(Struct, frozen=True):
     slice: bytes | None
     declaration: bytes | None
     roots: Mapping[int, bytes] = field(default_factory=dict)
+    files: Mapping[str, bytes] = field(default_factory=dict)
+    """All files by path, including the parts and the network."""
 
     @classmethod
     def from_files(cls, files: Mapping[str, bytes]) -> Bundle:
@@ -67,6 +73,7 @@ class Bundle(Struct, frozen=True):
             slice=files.get("slice.json"),
             declaration=files.get("declaration.json"),
             roots={version: blob for path, blob in files.items() if (version := root_version_of(path))},
+            files=files,
         )
 
 
@@ -94,6 +101,8 @@ class VerifiedBundle(Head, frozen=True):
 
     slice: Slice
     declaration: bytes
+    parts: Mapping[str, bytes] = field(default_factory=dict)
+    """The parts of the slice and declaration, and the network, by path."""
 
     @property
     def mesh(self) -> str:
@@ -116,9 +125,15 @@ def verify(
     leaves its services running (exit code 75) and still stores the roots that `walk_roots` accepts.
     """
     head = verify_head(bundle, trusted, counters, now, client)
-    own_slice = open_slice(head.approval, node, bundle.shard, bundle.slice)
+    own_slice = open_slice(head.approval, node, bundle.shard, bundle.slice, bundle.files)
     _check_own_slice(own_slice, node, keys)
-    return VerifiedBundle(**asdict(head), slice=own_slice, declaration=_verify_declaration(bundle, own_slice))
+    declaration = _verify_declaration(bundle.declaration, own_slice)
+    parts = {
+        **verified_network(bundle.shard or b"", bundle.files),
+        **verified_parts(SLICE, bundle.slice or b"", bundle.files),
+        **verified_parts(DECLARATION, declaration, bundle.files),
+    }
+    return VerifiedBundle(**asdict(head), slice=own_slice, declaration=declaration, parts=parts)
 
 
 def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
@@ -128,13 +143,26 @@ def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
     `VerificationError`.
     """
     approval, _ = _read_signed_approval(bundle.approval, trusted.root)
-    own_slice = open_slice(approval, node, bundle.shard, bundle.slice)
-    return _verify_declaration(bundle, own_slice)
+    own_slice = open_slice(approval, node, bundle.shard, bundle.slice, bundle.files)
+    verified_network(bundle.shard or b"", bundle.files)
+    return _verify_declaration(bundle.declaration, own_slice)
 
 
-def _verify_declaration(bundle: Bundle, own_slice: Slice) -> bytes:
+def verified_network(shard: bytes, files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return the network by path, if the verified `shard` names one. Raises like `require_digest`."""
+    digest = read_shard(shard, size_limits.HEAD).network_sha256
+    return {} if digest is None else dict(_verify_network(files.get(NETWORK_PATH), digest))
+
+
+@lru_cache(maxsize=2)
+def _verify_network(blob: bytes | None, digest: str) -> Mapping[str, bytes]:
+    """Hash the network once, instead of once for each node."""
+    return {NETWORK_PATH: require_digest(blob, NETWORK_PATH, digest)}
+
+
+def _verify_declaration(blob: bytes | None, own_slice: Slice) -> bytes:
     """Return the declaration's bytes. Raise `VerificationError` unless they match the slice's digest."""
-    declaration = _require_file(bundle.declaration, "the declaration", size_limits.DECLARATION)
+    declaration = require_file(blob, "the declaration", size_limits.DECLARATION)
     if canonical.digest(declaration) != own_slice.declaration_sha256:
         raise VerificationError(
             VerificationReason.DIGEST, "the declaration does not match the approved digest"
@@ -271,7 +299,7 @@ def _read_signed_deploy(blob: bytes | None, root: Root) -> tuple[Deploy, str]:
     keys = verifying_keys(root.roles.deployer.keys)
     return read_signed(
         Deploy,
-        _require_file(blob, "deploy.json", size_limits.HEAD),
+        require_file(blob, "deploy.json", size_limits.HEAD),
         root.mesh,
         keys=keys,
         limit=size_limits.HEAD,
@@ -279,7 +307,7 @@ def _read_signed_deploy(blob: bytes | None, root: Root) -> tuple[Deploy, str]:
 
 
 def _read_signed_approval(blob: bytes | None, root: Root) -> tuple[Approval, str]:
-    role, blob = root.roles.approver, _require_file(blob, "approval.json", size_limits.HEAD)
+    role, blob = root.roles.approver, require_file(blob, "approval.json", size_limits.HEAD)
     return read_signed(
         Approval,
         blob,
@@ -303,20 +331,15 @@ def _check_validity_period(name: str, issued: int, expires: int, max_age: int, n
         )
 
 
-def _require_file(blob: bytes | None, name: str, limit: int) -> bytes:
-    """Return `blob`. Raise `VerificationError` if it is missing or exceeds `limit` bytes."""
-    if blob is None:
-        raise VerificationError(
-            VerificationReason.MISSING, f"{name}: missing because the fetch was incomplete"
-        )
-    if len(blob) > limit:
-        raise VerificationError(
-            VerificationReason.MALFORMED, f"{name}: {len(blob)} bytes exceed the limit of {limit}"
-        )
-    return blob
-
-
-def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes | None) -> Slice:
+def open_slice(
+    approval: Approval,
+    node: str,
+    shard: bytes | None,
+    slice_: bytes | None,
+    files: Mapping[str, bytes] = NONE,
+    *,
+    folder: str = "",
+) -> Slice:
     """Verify a node's slice against `approval` through its shard, regardless of the node's state.
 
     Raises `VerificationError`: missing, malformed, digest, not-in-mesh.
@@ -326,18 +349,18 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
         raise VerificationError(
             VerificationReason.MALFORMED, "approval: its shards are not numbered from 0 up to a power of two"
         )
-    shard = _require_file(shard, "the shard", size_limits.HEAD)
+    shard = require_file(shard, "the shard", size_limits.HEAD)
     if canonical.digest(shard) != approval.shards[shard_of(node, count)]:
         raise VerificationError(VerificationReason.DIGEST, "the shard does not match the approved digest")
-    approved = read_shard(shard, size_limits.HEAD).get(node)
+    approved = read_shard(shard, size_limits.HEAD).nodes.get(node)
     if approved is None:
         raise VerificationError(
             VerificationReason.NOT_IN_MESH, f"{node}: the approval does not include this node"
         )
-    slice_ = _require_file(slice_, "the slice", size_limits.SLICE)
+    slice_ = require_file(slice_, "the slice", size_limits.SLICE)
     if canonical.digest(slice_) != approved:
         raise VerificationError(VerificationReason.DIGEST, "the slice does not match the approved digest")
-    found = read_slice(slice_)
+    found = read_slice(slice_, files, folder)
     if found.node != node:
         raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: the slice belongs to another node")
     return found
@@ -346,7 +369,18 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
 def open_slice_among(files: Mapping[str, bytes], approval: Approval, node: str) -> Slice:
     """Return the node's verified slice from the deploy branch's files. Raises like `open_slice`."""
     shard = files.get(f"shards/{shard_of(node, len(approval.shards))}.json")
-    return open_slice(approval, node, shard, files.get(f"nodes/{node}/slice.json"))
+    return open_slice(
+        approval, node, shard, files.get(f"nodes/{node}/slice.json"), files, folder=f"nodes/{node}/"
+    )
+
+
+def open_declaration_among(files: Mapping[str, bytes], approval: Approval, slice_: Slice) -> Declaration:
+    """Return the verified declaration of a slice from `open_slice_among`. Raises `VerificationError`."""
+    folder = f"nodes/{slice_.node}/"
+    verified_network(files[f"shards/{shard_of(slice_.node, len(approval.shards))}.json"], files)
+    return read_declaration(
+        _verify_declaration(files.get(f"{folder}declaration.json"), slice_), files, folder
+    )
 
 
 def open_slices(files: Mapping[str, bytes], approval: Approval) -> dict[str, Slice]:

@@ -13,14 +13,12 @@ from msgspec import Struct
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.codec import DecodeError, decode_document
-from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
 from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.transport import Access, fetch, up_to_date_refs
-from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
+from gitmesh.trust.declaration_bytes import read_declaration_index
 from gitmesh.trust.documents import WHOLE_REF, NodeState, SecretRole, Slice, SliceSecret, VaultRole
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import raw_signing_key
@@ -144,9 +142,8 @@ def store_location(root_folder: Path, files: Mapping[str, bytes]) -> Path | None
 def store_locations(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | None, Path | None]:
     """Return the store's declared path and the local path it is moving from. Either may be None."""
     try:
-        value = canonical.decode(files.get("declaration.json", b""), size_limits.DECLARATION)
-        declaration = decode_document(Declaration, value, "declaration")
-    except (canonical.NotCanonicalError, DecodeError):
+        declaration = read_declaration_index(files.get("declaration.json", b""))
+    except VerificationError:
         return None, None
     for id_, spec in declaration.assignments.items():
         for provision in spec.provides.values():

@@ -125,7 +125,7 @@ def test_every_document_is_approved_by_its_digest(world: World) -> None:
         slice_ = files[f"nodes/{node}/slice.json"]
         assert shard["nodes"][node] == canonical.digest(slice_)
         declared = canonical.digest(files[f"nodes/{node}/declaration.json"])
-        assert read_slice(slice_).declaration_sha256 == declared
+        assert read_slice(slice_, files, f"nodes/{node}/").declaration_sha256 == declared
 
 
 @pytest.mark.rule("F1")
@@ -152,6 +152,7 @@ def test_published_files_match_their_schemas(world: World) -> None:
         "published/approval": [payload(files["approval.json"], DocumentKind.APPROVAL)],
         "published/deploy": [payload(files["deploy.json"], DocumentKind.DEPLOY)],
         "published/shard": [canonical.decode(files["shards/0.json"])],
+        "network": [canonical.decode(files["network.json"])],
         "published/slice": [canonical.decode(files[f"nodes/{node}/slice.json"]) for node in NODES],
         "declaration": [canonical.decode(files[f"nodes/{node}/declaration.json"]) for node in NODES],
         "record": [canonical.decode(files["record.json"])],

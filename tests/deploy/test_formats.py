@@ -182,7 +182,7 @@ def test_fresh_database_requires_newer_formats(tmp_path: Path) -> None:
     assert CliRunner().invoke(cli, anew).exit_code == 0
     world.commit_push("begin anew")
     assert world.deploy().refusals == ()
-    declaration = json.loads(world.deployed()["nodes/sparta/declaration.json"])
+    declaration = json.loads(world.joined()["nodes/sparta/declaration.json"])
     provided = declaration["assignments"]["postgres@sparta"]["provides"]["postgres-database"]
     assert [each["begun"] for each in provided["consumers"]] == [1]
 

@@ -84,7 +84,7 @@ def test_confirmed_move_orphans_the_old_database(world: World) -> None:
 
     assert world.deploy().seq == 4
     assert (record(world).orphans, confirmed(world)) == ({"o1": OLD}, None)
-    left = canonical.decode(world.deployed()["nodes/sparta/slice.json"])["left"]["gitea@athens"]
+    left = canonical.decode(world.joined()["nodes/sparta/slice.json"])["left"]["gitea@athens"]
     assert left["moved"] is True, "sparta does not wait until gitea stops"
     assert world.deploy().pushed == ()
 

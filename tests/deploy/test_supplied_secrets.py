@@ -42,7 +42,9 @@ def test_supplied_file_is_published_only_for_the_vault(world: World) -> None:
     assert [path for path in deployed if path.startswith("handed/")] == [PLACE]
     assert deployed[PLACE] == (world.mesh / PLACE).read_bytes()
     for node in NODES:
-        assert set(world.files(f"refs/gitmesh/node/{node}")) == {"slice.json", "declaration.json"}
+        assert all(
+            path.startswith(("slice", "declaration")) for path in world.files(f"refs/gitmesh/node/{node}")
+        )
     assert PLACE not in world.files("refs/gitmesh/fresh")
 
 

@@ -51,7 +51,7 @@ def check_node_added(house: RecipeRunner) -> None:
 
 def check_value_changed(house: RecipeRunner) -> None:
     assert "code.example.org" in house.said
-    assert b"code.example.org" in house.world.deployed()["nodes/delphi/declaration.json"]
+    assert b"code.example.org" in house.world.joined()["nodes/delphi/declaration.json"]
 
 
 def check_rotated(house: RecipeRunner) -> None:
@@ -117,7 +117,7 @@ def transfer_targets(house: RecipeRunner) -> dict[str, str]:
 
 
 def check_upgraded(house: RecipeRunner) -> None:
-    declared = json.loads(house.world.deployed()["nodes/sparta/declaration.json"])
+    declared = json.loads(house.world.joined()["nodes/sparta/declaration.json"])
     data = declared["assignments"]["postgres@sparta"]["directories"]["data"]
     assert data["location"] == "/var/lib/mesh/postgres/data-18" and "moving" not in data
     house.run("# on your machine\ngit fetch -q && gitmesh purge\n")
@@ -323,7 +323,7 @@ def postgres_with_lost_database(house: RecipeRunner) -> Iterator[None]:
 
 
 def postgres_address(house: RecipeRunner) -> tuple[str, int]:
-    declared = json.loads(house.world.deployed()["nodes/sparta/declaration.json"])
+    declared = json.loads(house.world.joined()["nodes/sparta/declaration.json"])
     (publish,) = declared["assignments"]["postgres@sparta"]["containers"]["postgres"]["publish"]
     return publish["address"], publish["port"]
 

@@ -177,7 +177,12 @@ sudo gitmesh deploy
     run_recipe(house, "Remove a node")
     deployed = house.world.deployed()
     assert "nodes/athens/slice.json" not in deployed
-    assert read_slice(deployed["nodes/delphi/slice.json"]).secrets["gitea@delphi.database"].generation == 1
+    assert (
+        read_slice(house.world.joined()["nodes/delphi/slice.json"])
+        .secrets["gitea@delphi.database"]
+        .generation
+        == 1
+    )
 
 
 @pytest.mark.rule("F1", "S8")

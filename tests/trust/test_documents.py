@@ -135,7 +135,7 @@ _DOCUMENT_TYPES = {"slice": Slice, "shard": Slices, **{name: kind for name, (kin
 def test_a_schema_names_every_field_of_its_document(name: str) -> None:
     schema = json.loads((asset("schemas") / "published" / f"{name}.json").read_text())
     fields = {each.rstrip("_") for each in _DOCUMENT_TYPES[name].__struct_fields__}
-    assert set(schema["properties"]) == {"v", *fields}
+    assert set(schema["properties"]) - {"parts"} == {"v", *fields}
 
 
 @pytest.mark.parametrize("name", SAMPLES)
@@ -143,7 +143,7 @@ def test_sample_round_trips(name: str) -> None:
     value, read = SAMPLES[name]
     _schema(name).validate(value)
     found = read(value)
-    again = encode_document(found, strict=True) if name != "shard" else {"v": 1, "nodes": found}
+    again = encode_document(found, strict=True)
     assert again == value
 
 

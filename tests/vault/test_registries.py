@@ -20,7 +20,7 @@ def test_unreadable_registry_credential_blocks_no_other_secret(tmp_path: Path) -
     world.write("handed/hub.yaml", HANDED)
     world.commit_push("pull with a login")
     assert world.deploy().refusals == ()
-    approved = read_slice(world.deployed()["nodes/athens/slice.json"])
+    approved = read_slice(world.joined()["nodes/athens/slice.json"])
     assert approved.secrets["mesh@athens.hub"].kind == "handed"
     pulled = world.pull("delphi")
     assert [each for each in pulled.remarks if each.startswith("mesh@athens.hub: ")]

@@ -47,7 +47,7 @@ def test_c55_value_is_sealed_to_exactly_its_declared_nodes(world: World) -> None
     world.pull("delphi")
     parties: dict[str, set[str]] = {}
     for node in ("athens", "sparta", "delphi"):
-        declared = json.loads(world.deployed()[f"nodes/{node}/declaration.json"])
+        declared = json.loads(world.joined()[f"nodes/{node}/declaration.json"])
         for secret in declared.get("secrets", {}):
             parties.setdefault(secret, set()).add(node)
     assert parties[DATABASE] == {"athens", "sparta"} and parties[SUPERUSER] == {"sparta"}
@@ -56,7 +56,7 @@ def test_c55_value_is_sealed_to_exactly_its_declared_nodes(world: World) -> None
         for secret in parties
     }
     assert sealed_to == parties
-    slice_ = json.loads(world.deployed()["nodes/delphi/slice.json"])["secrets"]
+    slice_ = json.loads(world.joined()["nodes/delphi/slice.json"])["secrets"]
     assert {secret: {each["node"] for each in slice_[secret]["recipients"]} for secret in slice_} == parties
 
 

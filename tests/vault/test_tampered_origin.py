@@ -9,18 +9,18 @@ from collections.abc import Callable
 import pytest
 
 from gitmesh.core.model.mesh import Json
+from gitmesh.deploy.publish import split_by_reader_ref
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust import canonical
 from gitmesh.trust.document_bytes import payload_of
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SealingKey, SigningKey
+from gitmesh.trust.parts import SLICE, join_document
 from gitmesh.trust.root import genesis_root
 from tests.trust.roots import sign_root
 from tests.vault.helpers import (
-    FRESH,
     OWN,
-    SHARD,
     SUPERUSER,
     WHOLE,
     sealed_files,
@@ -43,7 +43,9 @@ class Attacker:
 
     def slice(self, node: str) -> dict[str, Json]:
         """Return a mutable copy of the node's slice."""
-        found: dict[str, Json] = canonical.decode(self.files[f"nodes/{node}/slice.json"])
+        found: dict[str, Json] = join_document(
+            SLICE, canonical.decode(self.files[f"nodes/{node}/slice.json"]), self.files, f"nodes/{node}/"
+        )
         return found
 
     def put(self, **slices: Json) -> None:
@@ -60,14 +62,8 @@ class Attacker:
         """Write the files to every deploy ref."""
         self.world.send(WHOLE, self.files)
         self.world.send("refs/heads/deploy", self.files)
-        self.world.send(SHARD, {"shard.json": self.files["shards/0.json"]})
-        fresh = ("approval.json", "deploy.json", "trust/1.root.json", "trust/2.root.json")
-        self.world.send(FRESH, {each: self.files[each] for each in fresh if each in self.files})
-        for node in ("athens", "sparta", "delphi"):
-            names = ("slice.json", "declaration.json")
-            self.world.send(
-                f"refs/gitmesh/node/{node}", {each: self.files[f"nodes/{node}/{each}"] for each in names}
-            )
+        for ref, files in split_by_reader_ref(self.files).items():
+            self.world.send(ref, files)
 
     def approve(self, keys: list[SigningKey]) -> None:
         """Sign an approval and a deploy of the files with `keys`, and publish them."""

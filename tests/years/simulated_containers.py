@@ -20,10 +20,11 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from gitmesh.app.demo_postgres import PostgresServer
-from gitmesh.core.model import codec
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import BackendDownError, RejectedError
 from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.node.state import StateStore
+from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.secret import Secret
 
 KEPT = "kept"
@@ -159,7 +160,6 @@ class Application:
 
     def _hosts(self) -> Mapping[str, str]:
         """Return the host addresses from the node's accepted declaration."""
-        accepted = self.root / "var/lib/gitmesh/accepted"
-        current = json.loads((accepted / "current.json").read_bytes())["name"]
-        spec = json.loads((accepted / current / "declaration.json").read_bytes())
-        return codec.decode_document(Declaration, spec, "declaration").addresses
+        with RootDir(self.root) as root:
+            files = StateStore(root).accepted() or {}
+        return read_declaration(files["declaration.json"], files).addresses

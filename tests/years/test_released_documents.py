@@ -125,7 +125,7 @@ def assert_round_trip(world, path, blob):
     elif name == store.STATE:
         again = canonical.encode(VaultState.from_json(value).to_json())
     else:
-        again = unsigned_bytes(documents.Slices(read_shard(blob)))
+        again = unsigned_bytes(read_shard(blob))
     assert again == blob, path
 
 

@@ -293,10 +293,10 @@ def local_declaration(root: Path) -> Declaration:
 
     node = read_installation(root).node
     with RootDir(root) as files:
-        blob = (StateStore(files).accepted() or {}).get("declaration.json")
-    if blob is None:
+        accepted = StateStore(files).accepted()
+    if not accepted:
         raise CommandError(f"{node} has not accepted a deploy yet", "sudo gitmesh pull")
-    return read_declaration(blob)
+    return read_declaration(accepted["declaration.json"], accepted)
 
 
 def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:

@@ -46,7 +46,7 @@ from gitmesh.host.pull.rename import current_node_name, rename_here
 from gitmesh.host.pull.trust_state import trusted_root
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
 from gitmesh.repo.git.transport import RepoError, ResourceLimits, fetch, init_bare, without_credentials
-from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.document_bytes import read_slice_index
 from gitmesh.trust.documents import FRESH_REF
 from gitmesh.trust.enrolment import FILE, Token, fingerprint, make_enrolment
 from gitmesh.trust.errors import VerificationError
@@ -230,7 +230,7 @@ def renew_keys(root: Path, node: str | None) -> SignedEnrolment:
             if accepted is None:
                 raise CommandError("this node has not accepted a deploy yet", "gitmesh pull")
             mesh = trusted_root(files).root.mesh
-        approved, own = read_slice(accepted["slice.json"]), OwnKeyPairs.read(root)
+        approved, own = read_slice_index(accepted["slice.json"]), OwnKeyPairs.read(root)
         if (approved.sign, approved.seal) != (own.signs[0].public_text, own.seals[0].public_text):
             raise CommandError("this node's approved keys differ from the keys in use", "gitmesh pull")
         next_keys = ensure_next_keys(root)

@@ -19,6 +19,7 @@ from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, remote_branch_files
 from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access, scratch_repo
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import has_verification_code
@@ -49,13 +50,11 @@ from gitmesh.report.service_facts import service_facts
 from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
-from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
-from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import MOVED_REF, NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.vault_index import VaultIndex
-from gitmesh.trust.verify import Bundle, Head, verify_report
+from gitmesh.trust.verify import Bundle, Head, open_declaration_among, verify_report
 
 Files = Mapping[str, bytes]
 _MAIN = "refs/heads/main"
@@ -89,13 +88,7 @@ class PublishedMesh(Struct, frozen=True):
 
     def declaration(self, slice_: Slice) -> Declaration:
         """Return the declaration that the slice approves. Raises `VerificationError`."""
-        blob = self.branch.get(f"nodes/{slice_.node}/declaration.json", b"")
-        if canonical.digest(blob) != slice_.declaration_sha256:
-            raise VerificationError(
-                VerificationReason.DIGEST,
-                "the node's declaration on the deploy branch differs from the approved one",
-            )
-        return read_declaration(blob)
+        return open_declaration_among(self.branch, self.head.approval, slice_)
 
     def declarations(self) -> dict[str, Declaration]:
         """Return the declarations that pass verification, by node."""
@@ -219,7 +212,7 @@ def _fetch_refs(
             name.removeprefix("refs/gitmesh/"): _read_mailbox_files(cache, commit)
             for name, commit in refs.items()
         }
-        return read_files(cache, tips[ref]), tips.get(_MAIN, ""), mail
+        return read_files(cache, tips[ref], size_limits.RECORD), tips.get(_MAIN, ""), mail
 
 
 def _read_mailbox_files(cache: Path, commit: str) -> Files:

@@ -38,7 +38,7 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
             settings=settings,
             credential=backups.credential_id(node),
             sets=sets[node],
-            served=tuple(served[node]),
+            served=tuple(sorted(served[node], key=lambda each: each.password.partition("."))),
             uncovered=uncovered[node],
         )
         for node in mesh.nodes

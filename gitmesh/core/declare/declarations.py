@@ -17,6 +17,7 @@ from gitmesh.core.data.orphans import moved_to
 from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
+from gitmesh.core.declare.network import build_network
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AccountSpec,
@@ -54,15 +55,15 @@ from gitmesh.core.model.mesh import (
     Provisioner,
     RotationMode,
 )
+from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
 from gitmesh.core.model.remotes import RemotesSpec, key_roles
 from gitmesh.core.model.schedule import in_zone
-from gitmesh.core.model.wireguard import PeerSpec, WireGuardSpec, port_of
+from gitmesh.core.model.wireguard import WireGuardSpec, port_of
 from gitmesh.core.resolve.bindings import (
     Binding,
     ResolvedSecret,
     consumer_identity,
-    private_name,
     runtime_fields,
     waits_on_provider,
 )
@@ -76,8 +77,9 @@ from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
 def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
     """Return every node's declaration, by node name. `resolution` must have no refusals."""
     mesh = resolution.mesh
-    hosts = {private_name(mesh, name): node.address for name, node in sorted(mesh.nodes.items())}
-    renamed = {node.was: name for name, node in sorted(mesh.nodes.items()) if node.was is not None}
+    network = build_network(mesh)
+    if not can_read(resolution.formats, V0_2):
+        network = replace(network, renamed={})
     clients = _consumers_by_provision(resolution)
     specs = {
         id_: _build_assignment_spec(resolution, each, clients)
@@ -99,7 +101,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             spec = replace(spec, moving={**spec.moving, name: source.where}, bring=commands)
         at = mesh.assignments[id_].node
         on_node.setdefault(at, {})[id_] = _with_guards(spec, at) if spec.bring else spec
-    declarations, peers = {}, _wireguard_peers(mesh)
+    declarations = {}
     backups = build_backup_specs(resolution, specs)
     for name, node in sorted(mesh.nodes.items()):
         assignments = on_node.get(name, {})
@@ -109,10 +111,8 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             node=name,
             address=node.address,
             root=node.root,
-            hosts=hosts,
             assignments=assignments,
-            wireguard=_build_wireguard_spec(node, peers),
-            renamed=renamed if can_read(resolution.formats, V0_2) else {},
+            wireguard=WireGuardSpec(port_of(node.endpoint)) if node.wireguard else None,
             registries=registries_of(mesh, name, assignments),
             purging=_orphans_to_purge(resolution, name),
             gitmesh=mesh.gitmesh,
@@ -122,7 +122,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
                 id_: each.spec for id_, each in resolution.record.transfers.items() if name in each.spec.nodes
             },
         )
-        declarations[name] = _with_hole_specs(resolution, bare)
+        declarations[name] = with_network(_with_hole_specs(resolution, bare), network)
     return declarations
 
 
@@ -135,23 +135,6 @@ def build_remotes_spec(resolution: Resolution, node: str) -> RemotesSpec:
     is_controller = node == node_of(resolution.holders.get("mesh-controller", ""))
     keys = key_roles(mesh.forge.kind, controller=is_controller)
     return replace(spec, keys=keys, host_keys=mesh.forge.host_keys)
-
-
-def _wireguard_peers(mesh: Mesh) -> dict[str, PeerSpec]:
-    """Return every unrevoked node that uses WireGuard and has a WireGuard key, by name."""
-    return {
-        name: PeerSpec(each.keys.wireguard, each.address, each.endpoint)
-        for name, each in sorted(mesh.nodes.items())
-        if each.wireguard and each.state != "revoked" and each.keys and each.keys.wireguard
-    }
-
-
-def _build_wireguard_spec(node: Node, peers: Mapping[str, PeerSpec]) -> WireGuardSpec | None:
-    if not node.wireguard:
-        return None
-    others = dict(peers)
-    others.pop(node.name, None)
-    return WireGuardSpec(port_of(node.endpoint), others)
 
 
 def _with_guards(spec: AssignmentSpec, node: str) -> AssignmentSpec:

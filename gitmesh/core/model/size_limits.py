@@ -6,7 +6,9 @@ Released versions enforce the same values, so raising one is a format change.
 HEAD = 64 << 10
 """An approval, a deploy document or a shard."""
 DECLARATION = 4 << 20
-"""A node's declaration."""
+"""A node's declaration, without its parts."""
+PART = 4 << 20
+"""One part of a declaration or slice, or the network."""
 FILE = 8 << 20
 """Any file that a node or `status` reads from git. A small pack can hold hundreds of megabytes."""
 COMMIT = 512 << 20

@@ -48,6 +48,6 @@ class EarlierBundles(Struct, frozen=True):
             files = self.state.accepted(bundle)
             if files is None:
                 return None
-            return read_declaration(verify_earlier(Bundle.from_files(files), self.trusted, self.node))
+            return read_declaration(verify_earlier(Bundle.from_files(files), self.trusted, self.node), files)
         except (DamagedStateError, VerificationError):
             return None

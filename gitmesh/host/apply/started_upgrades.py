@@ -10,7 +10,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, assign_command
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
-from gitmesh.trust.declaration_bytes import read_declaration
+from gitmesh.trust.declaration_bytes import read_declaration_index
 
 
 def record_upgrade(state: StateStore, filled: FilledAssignment) -> None:
@@ -31,7 +31,9 @@ def require_restore_point(root: RootDir, filled: FilledAssignment) -> None:
     from gitmesh.host.backup.state import has_upgrade_point  # lazy: rarely needed
 
     blob = (state.accepted() or {}).get("declaration.json")
-    if blob and not has_upgrade_point(root, read_declaration(blob), filled.id, " ".join(sorted(images))):
+    if blob and not has_upgrade_point(
+        root, read_declaration_index(blob), filled.id, " ".join(sorted(images))
+    ):
         raise ContainerError("the upgrade cannot be undone without a restore point", Reason.AWAITS_BACKUP)
 
 

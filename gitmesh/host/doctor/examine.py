@@ -79,8 +79,8 @@ class DoctorContext(Struct, frozen=True):
     def declaration(self) -> Declaration | None:
         """Return the accepted declaration, or None if unavailable (another check reports that)."""
         try:
-            blob = self.accepted().get("declaration.json")
-            return None if blob is None else read_declaration(blob)
+            files = self.accepted()
+            return read_declaration(files["declaration.json"], files) if files else None
         except (DamagedStateError, OSError, VerificationError):
             return None
 

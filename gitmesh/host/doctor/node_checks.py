@@ -176,7 +176,7 @@ def check_accepted(context: DoctorContext) -> Iterator[Finding]:
     if not accepted:
         yield warning_finding("declaration", "this node has not accepted a deploy yet", "gitmesh pull")
         return
-    read_declaration(accepted["declaration.json"])
+    read_declaration(accepted["declaration.json"], accepted)
     deploy = read_unverified(accepted["deploy.json"], DocumentKind.DEPLOY).payload
     left = int(deploy["expires"]) - context.now
     if left <= 0:

@@ -111,7 +111,7 @@ def open_bundle(
     The vault's documents are rejected together if they conflict with `kept` or with `known` keys (S49).
     """
     verified = verify(Bundle.from_files(files), trusted, counters, node=node, keys=keys, now=now)
-    declaration, kept = read_declaration(verified.declaration), kept or {}
+    declaration, kept = read_declaration(verified.declaration, verified.parts), kept or {}
 
     def open_ignoring_counters(written: Mapping[str, bytes]) -> _OpenedSecrets:
         """Decrypt the vault's documents in `written` without checking their sequence numbers."""
@@ -217,7 +217,7 @@ def _retained_secrets(kept: Mapping[str, bytes], declaration: Declaration) -> di
             named = read_unverified(kept[INDEX], DocumentKind.VAULT_INDEX, MAX_MAILBOX_DOCUMENT).payload[
                 "secrets"
             ]
-            for secret, spec in read_declaration(kept["declaration.json"]).secrets.items():
+            for secret, spec in read_declaration(kept["declaration.json"], kept).secrets.items():
                 if secret not in declaration.secrets and _is_data_bound(spec) and secret in named:
                     slot, version = named[secret]["slot"], named[secret]["version"]
                     if blob := kept.get(sealed_name(secret, slot)):
@@ -285,7 +285,7 @@ class _BundleOpener:
         self.declaration = declaration
         self.counters = verified.counters
         self.refused: list[tuple[str, str]] = []
-        self.used = {path: files[path] for path in _CONTROLLER_FILES}
+        self.used = {path: files[path] for path in (*_CONTROLLER_FILES, *verified.parts)}
         self.renewed = True
         self.behind = False
         self._files = files

@@ -14,7 +14,7 @@ from msgspec import Struct
 from gitmesh import fsops
 from gitmesh.host.node.home import ETC
 from gitmesh.host.node.installation import read_own_key
-from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.document_bytes import read_slice_index
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import Key, SealingKey, SigningKey, read_key, write_key
 from gitmesh.trust.verify import OwnKeys
@@ -56,7 +56,7 @@ class OwnKeyPairs(Struct, frozen=True):
         if len(self.signs) == len(self.seals) == 1:
             return KeyPair(self.signs[0], self.seals[0])  # avoids parsing the vault's large slice
         try:
-            named = read_slice(slice_blob or b"")
+            named = read_slice_index(slice_blob or b"")
         except VerificationError:
             return KeyPair(self.signs[0], self.seals[0])
         seal = next((each for each in self.seals if each.public_text == named.seal), self.seals[0])

@@ -49,4 +49,4 @@ class LocalNode(Struct, frozen=True, kw_only=True):
         """Return the declaration from which an assignment was last applied, or None."""
         applied = self.state.applied().assignments.get(id_)
         files = self.state.accepted(applied.bundle) if applied and applied.bundle else None
-        return read_declaration(files["declaration.json"]) if files else None
+        return read_declaration(files["declaration.json"], files) if files else None

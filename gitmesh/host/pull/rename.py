@@ -20,7 +20,7 @@ from gitmesh.host.node.state import StateStore
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
 from gitmesh.repo.git.transport import fetch
 from gitmesh.trust.counters import NEVER_SEEN, Counters
-from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.document_bytes import read_slice_index
 from gitmesh.trust.documents import node_ref
 from gitmesh.trust.errors import VerificationError
 
@@ -67,7 +67,7 @@ def other_name_hint(accepted: Mapping[str, bytes], name: str) -> tuple[str, str]
     """
     command = f"sudo gitmesh enrol {name} --renamed"
     with suppress(VerificationError):
-        if read_slice(accepted.get("slice.json", b"")).node != name:
+        if read_slice_index(accepted.get("slice.json", b"")).node != name:
             return f"this node was renamed to `{name}`", command
     clone = "If it is a cloned machine, run `sudo gitmesh leave` and enrol again"
     return (
@@ -87,7 +87,7 @@ def current_node_name(cache: Path, installation: Installation) -> str | None:
         refs = fetch(cache, installation.origin, [refspec], access=installation.access(), newest=True)
         for commit in refs.values():
             with suppress(MalformedCommitError, VerificationError):
-                slice_ = read_slice(read_files(cache, commit).get("slice.json", b""))
+                slice_ = read_slice_index(read_files(cache, commit).get("slice.json", b""))
                 if slice_.sign in own_keys:
                     return slice_.node
     return None

@@ -92,7 +92,8 @@ def find_footprint(root: RootDir) -> Footprint:
     heads = [found for each in units if (found := UNIT_HEADER.match(root.read(each).decode()))]
     declaration = None
     with suppress(DamagedStateError, VerificationError, KeyError):
-        declaration = read_declaration((StateStore(root).accepted() or {})["declaration.json"])
+        accepted = StateStore(root).accepted() or {}
+        declaration = read_declaration(accepted["declaration.json"], accepted)
     own = (
         *(f"{ETC}/{each}" for each in _NODE_FILES),
         *(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS),

@@ -65,7 +65,7 @@ def deploy(world: World) -> None:
 
 
 def declared(world: World, node: str) -> Any:
-    return read_declaration(world.deployed()[f"nodes/{node}/declaration.json"])
+    return read_declaration(world.joined()[f"nodes/{node}/declaration.json"])
 
 
 @pytest.fixture

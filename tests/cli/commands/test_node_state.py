@@ -87,7 +87,7 @@ def test_revoked_node_accepts_no_deploy(world: World) -> None:
 @pytest.mark.rule("G14", "D7")
 def test_revoke_rotates_received_secrets(world: World) -> None:
     opened = open_mesh(world.mesh)
-    slices = {name: read_slice(world.deployed()[f"nodes/{name}/slice.json"]) for name in ("athens", "sparta")}
+    slices = {name: read_slice(world.joined()[f"nodes/{name}/slice.json"]) for name in ("athens", "sparta")}
     for name, slice_ in slices.items():
         received = received_by_node(opened, name)
         named = {*received.rotatable, *received.handed, *received.issued, *received.read_once}
@@ -124,7 +124,7 @@ def test_revoking_seat_holder_warns_of_its_keys(world: World) -> None:
 
 @pytest.mark.rule("G14", "C9")
 def test_vault_node_exposes_every_secret(world: World) -> None:
-    every = set(read_slice(world.deployed()["nodes/delphi/slice.json"]).secrets)
+    every = set(read_slice(world.joined()["nodes/delphi/slice.json"]).secrets)
     received = received_by_node(open_mesh(world.mesh), "delphi")
     assert {*received.rotatable, *received.handed, *received.issued, *received.read_once} == every
     assert DATABASE in received.rotatable, "which only athens and sparta were sent"
@@ -278,7 +278,7 @@ def test_a_provider_that_is_replaced_sets_its_logins_again(world: World) -> None
     replace_machine(world, "sparta")
     world.commit_push()
     settle(world)
-    entry = read_slice(world.deployed()["nodes/sparta/slice.json"]).secrets[DATABASE]
+    entry = read_slice(world.joined()["nodes/sparta/slice.json"]).secrets[DATABASE]
     assert entry.role == "apply"
     pulled = world.pull("sparta")
     assert pulled.stale == ""

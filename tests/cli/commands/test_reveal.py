@@ -195,10 +195,10 @@ def test_row_12_untrusted_key_gets_no_secret(world: World, tmp_path: Path) -> No
     world.write("reveals.yaml", f"{JWT}: {world.trusted_root().recovery.age[0]}\n")
     world.commit_push("to the recovery key")
     world.deploy(world.pass_time(DAY))
-    slice_ = world.deployed()["nodes/delphi/slice.json"]
+    slice_ = world.deployed()["nodes/delphi/slice/athens.json"]
     forged = slice_.replace(world.trusted_root().recovery.age[0].encode(), stranger.public_text.encode())
     assert forged != slice_
-    files = world.deployed() | {"nodes/delphi/slice.json": forged}
+    files = world.deployed() | {"nodes/delphi/slice/athens.json": forged}
     for ref in ("refs/heads/deploy", "refs/gitmesh/whole"):
         world.send(ref, files)
     world.pull("delphi")

@@ -43,7 +43,7 @@ def run(world: World, *arguments: str | Path) -> str:
 
 def generation(world: World) -> int:
     """Return the deployed generation of Gitea's database password."""
-    return int(json.loads(world.deployed()["nodes/delphi/slice.json"])["secrets"][DATABASE]["generation"])
+    return int(json.loads(world.joined()["nodes/delphi/slice.json"])["secrets"][DATABASE]["generation"])
 
 
 def replace_node_keys(world: World, node: str) -> None:

@@ -98,7 +98,7 @@ def test_pending_approval_reveals_nothing_to_removed_operator(world: World) -> N
     trust(world, "leave", "carol")
     world.commit_push()
     world.deploy()
-    assert carols.encode() not in world.deployed()["nodes/delphi/slice.json"]
+    assert carols.encode() not in world.joined()["nodes/delphi/slice.json"]
 
 
 def refusal_codes(world: World, *arguments: str) -> list[str]:
