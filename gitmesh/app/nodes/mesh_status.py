@@ -22,7 +22,7 @@ from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operat
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.frozen_text import has_verification_code
+from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.record import EMPTY, Record
@@ -534,7 +534,7 @@ def _describe_deploy_conflict(report: Report, head: Head) -> str:
         return f"accepted a deploy {seen} that differs from the one on origin: {cause}; see {RESTORE_GUIDE}"
     if seen > shown:
         return f"accepted deploy {seen}, but origin only has deploy {shown}; see {RESTORE_GUIDE}"
-    if not report.stale:
+    if not report.stale or report.stale == NODE_LEFT:
         return ""
     codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
     page = f": {RESTORE_GUIDE}" if has_verification_code(report.stale, *codes) else ""

@@ -54,7 +54,7 @@ def test_status_shows_that_the_node_left(settled: World, tmp_path: Path) -> None
     world = copy_of(settled, tmp_path / "world")
     assert leave(world.root("athens"), "--yes").exit_code == 0
     (athens,) = (each for each in read_status(world.mesh).status.nodes if each.node == "athens")
-    assert [(each.reason, each.severity) for each in athens.conditions[:1]] == [("node-left", "failed")]
+    assert [(each.reason, each.severity) for each in athens.conditions] == [("node-left", "failed")]
     assert set(athens.assignments.values()) == {"stale"}
 
 
