@@ -61,7 +61,11 @@ def work_on_transfer(root: Path, id_: str, log: Callable[[str], None]) -> None:
 
 
 def pull_once(
-    root: Path, retry: bool = False, take_over: Collection[str] = (), timed: bool = False
+    root: Path,
+    retry: bool = False,
+    take_over: Collection[str] = (),
+    timed: bool = False,
+    progress: Callable[[str], None] = lambda _: None,
 ) -> PullResult:
     """Run one pull, after waiting for any pull in progress. Raises `CommandError`.
 
@@ -81,7 +85,13 @@ def pull_once(
         while True:
             with suppress(BusyError):
                 return pull_node(
-                    read_installation(root), _now(), retry, take_over=take_over, clock=_now, timed=timed
+                    read_installation(root),
+                    _now(),
+                    retry,
+                    take_over=take_over,
+                    clock=_now,
+                    timed=timed,
+                    progress=progress,
                 )
             with exclusive_lock(root / HOME, announce_lock_wait):
                 pass

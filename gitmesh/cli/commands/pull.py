@@ -14,9 +14,10 @@ from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint, work_on_transfer
 from gitmesh.cli.node_options import root_option
-from gitmesh.cli.options import make_format_option
+from gitmesh.cli.options import make_format_option, verbose_option
 from gitmesh.cli.output import journal
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import log_periodically
 from gitmesh.cli.output.pull_output import FORMS, STALE, print_pull, save_metrics
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.report.safe import safe
@@ -28,7 +29,9 @@ if TYPE_CHECKING:
 
 @click.command(epilog="Example: gitmesh pull --format json")
 @root_option
-@click.option("--retry", is_flag=True, help="Retry failed changes and aborted data transfers.")
+@click.option(
+    "--retry", is_flag=True, help="Retry failed changes and aborted data transfers, and test every consumer."
+)
 @click.option(
     "--take-over",
     "ending",
@@ -43,9 +46,16 @@ if TYPE_CHECKING:
     help="Stop this PostgreSQL module or assignment and upgrade its data to the new major version.",
 )
 @click.option("--transfer", hidden=True, help="Run the worker of this data transfer, as its service does.")
+@verbose_option
 @make_format_option(*FORMS)
 def pull(
-    root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None, transfer: str | None, form: str
+    root: Path,
+    retry: bool,
+    ending: tuple[str, ...],
+    upgraded: str | None,
+    transfer: str | None,
+    verbose: bool,
+    form: str,
 ) -> None:
     """Fetch and apply this node's approved declaration.
 
@@ -61,8 +71,9 @@ def pull(
         work_on_transfer(root, transfer, lambda line: click.echo(safe(line)))
         return
     now = int(time.time())
+    progress = log_periodically(journal.journal_line(journal.NOTICE, "") if form == "journal" else "")
     try:
-        result = pull_once(root, retry, ending, timed=form == "journal")
+        result = pull_once(root, retry, ending, timed=form == "journal", progress=progress)
     except (VerificationError, RepoError) as error:
         _exit_failed(root, NothingAcceptedError(str(error), repin_root_hint(root, error)), form, now)
     except CommandError as error:
@@ -71,7 +82,7 @@ def pull(
         with report_errors_as(form):
             _upgrade(root, upgraded, form)
         return
-    code = print_pull(root, result, form, now)
+    code = print_pull(root, result, form, now, verbose=verbose)
     if result.gitmesh not in (None, __version__):
         _switch_release(root, result, now)
     sys.exit(code)

@@ -26,6 +26,19 @@ def log_long_run() -> Callable[[str], None]:
     return log
 
 
+def log_periodically(prefix: str = "", seconds: float = 10) -> Callable[[str], None]:
+    """Return a function for frequent updates that prints one to standard error every `seconds`."""
+    last = time.monotonic()
+
+    def log(text: str) -> None:
+        nonlocal last
+        if time.monotonic() - last >= seconds:
+            last = time.monotonic()
+            click.echo(prefix + text, err=True)
+
+    return log
+
+
 @contextmanager
 def progress_line(fallback: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
     """Yield a function that updates a status line on standard error, or `fallback` if it has no colour."""

@@ -15,6 +15,7 @@ from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.pull.manual_pull import record_manual_pull
 from gitmesh.host.pull.metrics import metrics_file, write_metrics
+from gitmesh.host.pull.summaries import summarise_result
 from gitmesh.report.safe import safe
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationReason
 
@@ -26,16 +27,17 @@ STALE = 75
 """The exit code if newer documents fail verification or another pull is running."""
 
 
-def print_pull(root: Path, result: PullResult, form: str, now: int) -> int:
+def print_pull(root: Path, result: PullResult, form: str, now: int, *, verbose: bool = False) -> int:
     """Print a pull's result in one of `FORMS`, write its metrics, and return the exit code."""
     code = STALE if result.stale else 1 if result.failed else 0
     save_metrics(root, result, code, now)
     if form == "journal":
         from gitmesh.cli.output import journal  # imported late because only the systemd unit needs it
 
-        journal.write_journal(root, result.new, journal.open_problems(result), now, code == 1)
+        shown = result if verbose else summarise_result(result)
+        journal.write_journal(root, shown.new, journal.open_problems(shown), now, code == 1)
     else:
-        print(as_json(result) if form == "json" else as_text(result))
+        print(as_json(result) if form == "json" else as_text(result, verbose=verbose))
         if code == 0:
             record_manual_pull(root)
     return code
@@ -101,8 +103,9 @@ def as_json(result: PullResult) -> str:
     )
 
 
-def as_text(result: PullResult) -> str:
-    lines = [f"{result.node}: {_heading(result)}"]
+def as_text(complete: PullResult, *, verbose: bool = False) -> str:
+    result = complete if verbose else summarise_result(complete)
+    lines = [f"{result.node}: {_heading(complete)}"]
     if has_verification_code(result.stale, VerificationReason.ROLLBACK):
         lines.append(f"  see {RESTORE_GUIDE}")
     lines += [f"  new: {each}" for each in result.new]
@@ -117,5 +120,7 @@ def as_text(result: PullResult) -> str:
         from gitmesh.trust.documents import with_purge_command  # imported late to keep idle pulls fast
 
         lines += [f"  note: {with_purge_command(each)}" for each in result.remarks]
+    if result != complete:
+        lines.append("  similar lines were summarised; use --verbose to list them")
     # Backends and the vault's node supply failure messages, so escape control characters (F6).
     return "\n".join(map(safe, lines))

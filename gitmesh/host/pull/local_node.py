@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import Struct
@@ -25,6 +26,7 @@ class LocalNode(Struct, frozen=True, kw_only=True):
     state: StateStore
     keys: OwnKeyPairs
     policy: Policy
+    progress: Callable[[str], None] = lambda _: None
 
     @classmethod
     def read(cls, installed: Installation, root: RootDir, now: int) -> LocalNode:

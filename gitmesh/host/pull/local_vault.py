@@ -52,7 +52,7 @@ def _run_vault(node: LocalNode, fetched: FetchedDocuments, trusted: TrustedRoot)
     vault = Vault.load(installation.root, trusted.root, tuple(each.public_text for each in node.keys.signs))
 
     def run() -> VaultResult:
-        return vault.run(
+        return replace(vault, progress=node.progress).run(
             node.cache,
             installation.origin,
             installation.mailbox,

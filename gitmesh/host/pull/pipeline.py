@@ -9,6 +9,8 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from gitmesh import fsops
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.rollback import forget_failures
@@ -49,6 +51,7 @@ def pull(
     take_over: Collection[str] = (),
     clock: Callable[[], int] | None = None,
     timed: bool = False,
+    progress: Callable[[str], None] = lambda _: None,
 ) -> PullResult:
     """Run one full pull at the Unix time `now`.
 
@@ -59,7 +62,7 @@ def pull(
     Raises `InvalidKeyError`, `DamagedStateError`, `BusyError` and `UnknownContainerError`, and
     `VerificationError` or `RepoError` if there is no accepted deploy to fall back to.
     """
-    once = partial(_pull_locked, installed, now, clock=clock, timed=timed)
+    once = partial(_pull_locked, installed, now, clock=clock, timed=timed, progress=progress)
     result = once(retry=retry, take_over=take_over)
     if any((installed.root / TRANSFERS).glob("*")):
         from gitmesh.host.pull.transfer_worker import start_workers  # lazy: rarely needed
@@ -80,6 +83,7 @@ def _pull_locked(
     take_over: Collection[str],
     clock: Callable[[], int] | None,
     timed: bool,
+    progress: Callable[[str], None],
 ) -> PullResult:
     home = installed.root / HOME
     fsops.make_directory(home, 0o755)
@@ -92,7 +96,7 @@ def _pull_locked(
                 root.remove(shortcut)
         if take_over:
             allow_takeover(root, list_local_containers(), take_over)
-        node = LocalNode.read(installed, root, now)
+        node = replace(LocalNode.read(installed, root, now), progress=progress)
         try:
             return _run_steps(node, clock, timed=timed)
         except OSError as error:

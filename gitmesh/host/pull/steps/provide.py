@@ -111,6 +111,7 @@ def _reconcile_consumers(
         urgent=urgent,
         root=root,
         down=down,
+        progress=node.progress,
     )
     if provision_result.checked != checked:
         save_shortcut(root / CHECKED_CONSUMERS, provision_result.checked)
