@@ -155,7 +155,8 @@ class World:
         glanced = glance(self.root(node), now or self.now)
         pulled = pull(self.installed(node), now or self.now)
         if glanced is not None:
-            assert pulled.settled and (pulled.seq, pulled.remarks) == (glanced.seq, glanced.remarks)
+            for name in ("seq", "new", "stale", "paused", "waiting", "failed", "conditions", "remarks"):
+                assert getattr(pulled, name) == getattr(glanced, name)
         return pulled
 
     def use_manual_moves(self) -> None:

@@ -20,7 +20,7 @@ from gitmesh.trust.documents import Slice, Slices
 from gitmesh.trust.envelope import DocumentKind, open_envelope, read_unverified, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
-from gitmesh.trust.parts import NONE, SLICE, join_document, split_document, without_parts
+from gitmesh.trust.parts import NONE, SLICE, Layout, join_document, split_document, without_parts
 from gitmesh.trust.sshsig import VerifyingKey
 
 
@@ -88,13 +88,18 @@ def read_signed(
     keys: Collection[VerifyingKey],
     threshold: int = 1,
     limit: int = canonical.DEFAULT_LIMIT,
+    layout: Layout | None = None,
+    files: Mapping[str, bytes] = NONE,
 ) -> tuple[Document, str]:
     """Verify that `threshold` of `keys` signed a document for `mesh`. Return it and its payload digest.
 
-    Raises `VerificationError`: malformed, kind, signature, threshold, version, mesh.
+    A document with a `layout` may list parts, which must be in `files`. Raises `VerificationError`:
+    malformed, kind, signature, threshold, version, mesh, missing, digest.
     """
     opened = open_envelope(blob, kind.KIND, keys, threshold, limit)
-    document = from_payload(kind, opened.payload)
+    document = from_payload(
+        kind, opened.payload if layout is None else join_document(layout, opened.payload, files)
+    )
     if document.mesh != mesh:
         raise VerificationError(VerificationReason.MESH, "belongs to another mesh", document=kind.KIND)
     return document, opened.digest

@@ -317,7 +317,10 @@ class Answers(Struct, frozen=True):
 
 
 class Confirms(Struct, frozen=True):
-    """A node's confirmations, sealed to the vault in `ct` (see `seal.open_confirms`)."""
+    """A node's confirmations, sealed to the vault in `ct` (see `seal.open_confirms`).
+
+    A provider with many consumers seals those for each other node separately, in `served`.
+    """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.CONFIRMS
     mesh: MeshId
@@ -326,6 +329,7 @@ class Confirms(Struct, frozen=True):
     epoch: Count
     seq: Count
     ct: str
+    served: Mapping[Name, str] | None = None
 
 
 class Confirm(Struct, frozen=True):

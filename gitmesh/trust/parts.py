@@ -26,6 +26,8 @@ from gitmesh.trust import canonical
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
 PARTS = "parts"
+MANY_ENTRIES = 256
+"""A mailbox document is split only if it has more entries than this."""
 NONE: Mapping[str, Any] = MappingProxyType({})
 
 

@@ -11,6 +11,7 @@ reused under another signed header. Confirmations use the same format, from a no
 
 from __future__ import annotations
 
+import json
 import unicodedata
 from collections.abc import Mapping
 
@@ -20,8 +21,9 @@ from msgspec import Struct
 from nacl.bindings import sodium_pad, sodium_unpad
 
 from gitmesh.core.model.codec import VERSION, DecodeError, decode, encode, encode_document
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
-from gitmesh.trust import canonical
+from gitmesh.trust import canonical, parts
 from gitmesh.trust.canonical import NotCanonicalError
 from gitmesh.trust.document_bytes import SignedDocument, check_version, payload_of, read_signed
 from gitmesh.trust.documents import Confirm, Confirms, SealedHeader, Slice
@@ -31,6 +33,8 @@ from gitmesh.trust.fields import SecretId
 from gitmesh.trust.keys import InvalidKeyError, SealingKey, SigningKey, raw_signing_key
 from gitmesh.trust.secret import Secret
 
+CONFIRMS_FILE = "confirms.json"
+_CONFIRMS_PARTS = parts.Layout("confirms", lambda _: iter([parts.Table(("served",), lambda node, _: node)]))
 ALGORITHM = "sealedbox-pad256"
 BLOCK = 256
 """The padding block size in bytes. Padding keeps a ciphertext in git from revealing a password's length."""
@@ -98,26 +102,52 @@ def seal_confirms(
 ) -> bytes:
     """Return a node's confirmations, sealed to the vault's raw X25519 key and signed with `key`."""
     empty = Confirms(mesh=mesh, issued=issued, node=node, epoch=epoch, seq=seq, ct="")
-    bound = header_of(empty)
-    ct = _encrypt({"ctx": binding_of(bound), "confirms": encode(confirms, strict=True)}, vault)
-    return sign(DocumentKind.CONFIRMS, {**bound, "ct": ct}, [key])
+    return confirms_files(confirms, empty, key, vault, split=False)[CONFIRMS_FILE]
 
 
-def open_confirms(blob: bytes, slice_: Slice, mesh: str, key: SealingKey) -> OpenedConfirms:
+def confirms_files(
+    confirms: Mapping[str, Confirm], header: Confirms, key: SigningKey, vault: bytes, *, split: bool
+) -> dict[str, bytes]:
+    """Return sealed confirmations by path. With `split`, those of other nodes' secrets are in parts."""
+    by_node: dict[str, dict[str, Json]] = {header.node: {}}
+    for secret, each in confirms.items():
+        by_node.setdefault(node_of(secret) if split else header.node, {})[secret] = encode(each, strict=True)
+    bound, files = header_of(header), dict[str, bytes]()
+    served = {
+        node: _encrypt({"ctx": binding_of(bound), "confirms": each}, vault) for node, each in by_node.items()
+    }
+    payload = {**bound, "ct": served.pop(header.node)}
+    if served:
+        files = parts.split_document(_CONFIRMS_PARTS, {**payload, "served": served})
+        payload = json.loads(files[CONFIRMS_FILE])
+    return {**files, CONFIRMS_FILE: sign(DocumentKind.CONFIRMS, payload, [key])}
+
+
+def open_confirms(
+    blob: bytes, slice_: Slice, mesh: str, key: SealingKey, files: Mapping[str, bytes] = parts.NONE
+) -> OpenedConfirms:
     """Verify a node's confirmations against its approved slice and decrypt them with the vault's `key`.
 
     The caller must check the document's (epoch, seq) for rollback. Raises `VerificationError`: malformed,
     kind, signature, version, mesh, epoch, unseal, context.
     """
     document, digest = read_signed(
-        Confirms, blob, mesh, keys=[raw_signing_key(slice_.sign)], limit=_MAX_FILE_BYTES
+        Confirms,
+        blob,
+        mesh,
+        keys=[raw_signing_key(slice_.sign)],
+        limit=_MAX_FILE_BYTES,
+        layout=_CONFIRMS_PARTS,
+        files=files,
     )
     name = f"confirmations from {slice_.node}"
     if (document.node, document.epoch) != (slice_.node, slice_.epoch):
         raise VerificationError(VerificationReason.EPOCH, f"{name}: signed for another node or epoch")
-    inner = _decrypt(document.ct, key, binding_of(header_of(document)), "confirms", name)
+    binding, confirms = binding_of(header_of(document)), dict[str, Confirm]()
     try:
-        confirms = decode(dict[SecretId, Confirm], inner, name, strict=True)
+        for ct in (document.ct, *(document.served or {}).values()):
+            inner = _decrypt(ct, key, binding, "confirms", name)
+            confirms |= decode(dict[SecretId, Confirm], inner, name, strict=True)
     except DecodeError as error:
         raise VerificationError(VerificationReason.UNSEAL, str(error)) from None
     return OpenedConfirms(document, digest, confirms)
@@ -156,7 +186,7 @@ def _header_fields(header: SealedHeader) -> dict[str, Json]:
 
 def header_of(document: SignedDocument) -> dict[str, Json]:
     """Return all fields of a document except its ciphertext."""
-    return {key: value for key, value in payload_of(document).items() if key != "ct"}
+    return {key: value for key, value in payload_of(document).items() if key not in ("ct", "served")}
 
 
 def binding_of(bound: Mapping[str, Json]) -> str:

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import ClassVar
 
 from msgspec import Struct
 
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion
-from gitmesh.trust.envelope import DocumentKind
+from gitmesh.trust import parts
+from gitmesh.trust.document_bytes import payload_of
+from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import AssignmentId, Count, Identity, MeshId, Name, SecretId, Slot, Time, Word
+from gitmesh.trust.keys import SigningKey
 
 INDEX = "index.json"
 """The index's file name in a node's `sealed` ref."""
+INDEX_PARTS = parts.Layout("sealed/index", lambda _: iter([parts.Table(("secrets",), required=True)]))
 
 
 class NextValue(Struct, frozen=True):
@@ -68,6 +73,21 @@ class VaultIndex(Struct, frozen=True):
     seq: Count
     approval_seq: Count
     secrets: Mapping[SecretId, IndexSecret]
+
+
+def index_files(index: VaultIndex, key: SigningKey, *, split: bool) -> dict[str, bytes]:
+    """Return the signed index by path. With `split`, other nodes' secrets are listed in parts."""
+    payload, files = payload_of(index), dict[str, bytes]()
+    if split:
+        files = parts.split_document(INDEX_PARTS, payload)
+        payload = json.loads(files.pop(f"{INDEX_PARTS.name}.json"))
+    return {**files, INDEX: sign(index.KIND, payload, [key])}
+
+
+def index_parts(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return the parts that the already verified index in `files` lists."""
+    listed = read_unverified(files[INDEX], VaultIndex.KIND, len(files[INDEX])).payload.get(parts.PARTS, ())
+    return {path: files[path] for path in map(INDEX_PARTS.part_path, listed)}
 
 
 def build_index_entry(

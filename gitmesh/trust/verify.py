@@ -43,7 +43,7 @@ from gitmesh.trust.keys import raw_signing_key
 from gitmesh.trust.parts import DECLARATION, NONE, SLICE, require_digest, require_file, verified_parts
 from gitmesh.trust.root import TrustedRoot, check_root, next_root, root_version_of
 from gitmesh.trust.sshsig import raw_key, verifying_keys
-from gitmesh.trust.vault_index import VaultIndex
+from gitmesh.trust.vault_index import INDEX_PARTS, VaultIndex
 
 _MAX_CLOCK_SKEW = 86_400
 """Seconds by which two clocks may differ and still be considered in agreement."""
@@ -422,7 +422,9 @@ def _check_own_slice(own_slice: Slice, node: str, keys: OwnKeys) -> None:
 # --- documents from the vault and other nodes ----------------------------------------------------------
 
 
-def verify_index(blob: bytes, verified: VerifiedBundle, counters: Counters) -> tuple[VaultIndex, Counters]:
+def verify_index(
+    blob: bytes, verified: VerifiedBundle, counters: Counters, files: Mapping[str, bytes] = NONE
+) -> tuple[VaultIndex, Counters]:
     """Verify the vault's index for this node. Return the index and the updated counters (S3).
 
     Raises `VerificationError`: malformed, kind, signature, version, mesh, epoch, not-in-mesh, rollback,
@@ -430,7 +432,13 @@ def verify_index(blob: bytes, verified: VerifiedBundle, counters: Counters) -> t
     """
     vault = verified.trusted.root.roles.vault
     index, digest = read_signed(
-        VaultIndex, blob, verified.mesh, keys=[raw_signing_key(vault.sign)], limit=MAX_MAILBOX_DOCUMENT
+        VaultIndex,
+        blob,
+        verified.mesh,
+        keys=[raw_signing_key(vault.sign)],
+        limit=MAX_MAILBOX_DOCUMENT,
+        layout=INDEX_PARTS,
+        files=files,
     )
     if index.node != verified.slice.node:
         raise VerificationError(VerificationReason.NOT_IN_MESH, "vault-index: belongs to another node")

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.trust import canonical
+from gitmesh.trust import canonical, parts
 from gitmesh.trust.canonical import NotCanonicalError
 from gitmesh.trust.document_bytes import read_signed, sign_document
 from gitmesh.trust.documents import Backup
@@ -37,6 +37,10 @@ _RECOVERY_WINDOW = 86400
 """Seconds after a recovery during which values held by nodes take precedence over the store's."""
 _MANIFEST = "backup.json"
 _STORE_PREFIX = "store/"
+_STATE_PARTS = parts.Layout(
+    f"{_STORE_PREFIX}{STATE.removesuffix('.json')}",
+    lambda _: (parts.Table((name,), required=True) for name in ("secrets", "left", "waits", "taken")),
+)
 _MANIFEST_LIMIT = 16 << 20
 """The maximum size in bytes of `backup.json`, which has a digest for each store file."""
 _INDEX_SEQ_GAP = 1 << 20
@@ -76,7 +80,10 @@ def _backup_files(
     store: Store, state: VaultState, approved_secrets: ApprovedSecrets, sign: SigningKey
 ) -> dict[str, bytes]:
     """Return the store's files and signed manifest. The same state always gives the same bytes."""
-    files = {f"{_STORE_PREFIX}{name}": blob for name, blob in store.backup_files(state.to_json()).items()}
+    value = state.to_json()
+    files = {f"{_STORE_PREFIX}{name}": blob for name, blob in store.backup_files(value).items()}
+    if approved_secrets.splits(len(state.secrets)):
+        files |= parts.split_document(_STATE_PARTS, {**value, "node": approved_secrets.vault.node})
     digests = {name: canonical.digest(blob) for name, blob in files.items()}
     issued, seq = state.backup.issued, max(1, state.backup.seq)
     backup = Backup(approved_secrets.mesh, issued, approved_secrets.vault.epoch, seq, digests)
@@ -140,7 +147,7 @@ def recover(
     secrets: dict[str, int] = {}
     for name in sorted(backup.files):
         node = name.removeprefix(_STORE_PREFIX).removesuffix(".json")
-        if name == f"{_STORE_PREFIX}{STATE}":
+        if name.startswith(_STATE_PARTS.name):
             continue
         entries = source.open(node, files[name])
         try:
@@ -158,7 +165,9 @@ def _read_backup_state(files: Mapping[str, bytes]) -> VaultState:
         value = canonical.decode(files[f"{_STORE_PREFIX}{STATE}"], 1 << 26)
     except (KeyError, NotCanonicalError):
         raise SopsReadError("the backup's state file is missing or damaged") from None
-    return VaultState.from_json(value)
+    if isinstance(value, dict):
+        value.pop("node", None)
+    return VaultState.from_json(parts.join_document(_STATE_PARTS, value, files))
 
 
 def has_recovered_store(root_folder: Path) -> bool:

@@ -19,7 +19,7 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SealingKey
 from gitmesh.trust.seal import OpenedConfirms
 from gitmesh.trust.shortcuts import fingerprint
-from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex
+from gitmesh.trust.vault_index import INDEX, INDEX_PARTS, IndexSecret, VaultIndex
 from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT
 from gitmesh.trust.witness import is_held
 from gitmesh.vault.approved_secrets import ApprovedSecrets
@@ -141,7 +141,13 @@ def signed_index(files: Mapping[str, bytes], signer: bytes, mesh: str, node: str
     """Return the index in `files` if the raw key `signer` signed it for `node`, otherwise None."""
     try:
         index, _ = read_signed(
-            VaultIndex, files.get(INDEX, b""), mesh, keys=[signer], limit=MAX_MAILBOX_DOCUMENT
+            VaultIndex,
+            files.get(INDEX, b""),
+            mesh,
+            keys=[signer],
+            limit=MAX_MAILBOX_DOCUMENT,
+            layout=INDEX_PARTS,
+            files=files,
         )
     except VerificationError:
         return None

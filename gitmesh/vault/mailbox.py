@@ -33,8 +33,9 @@ from gitmesh.repo.git.transport import (
     up_to_date_refs,
 )
 from gitmesh.trust.documents import Slice
+from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SealingKey
-from gitmesh.trust.seal import OpenedConfirms, open_confirms
+from gitmesh.trust.seal import CONFIRMS_FILE, OpenedConfirms, open_confirms
 
 CONFIRMS, SEALED = (f"refs/gitmesh/{each}/" for each in ("confirms", "sealed"))
 BACKUP, REVEAL = "refs/gitmesh/backup", "refs/gitmesh/reveal"
@@ -123,8 +124,15 @@ class Mailbox(Struct):
 
     def open_confirms(self, commit: str, sender: Slice, mesh: str, key: SealingKey) -> OpenedConfirms:
         """Verify and decrypt a node's fetched confirmations. Raises `VerificationError`."""
-        blob = self.file(f"{CONFIRMS}{sender.node}", commit, "confirms.json", size_limits.FILE)
-        return open_confirms(blob or b"", sender, mesh, key)
+        ref = f"{CONFIRMS}{sender.node}"
+        blob = self.file(ref, commit, CONFIRMS_FILE, size_limits.FILE) or b""
+        try:
+            return open_confirms(blob, sender, mesh, key)
+        except VerificationError as error:
+            if error.why is not VerificationReason.MISSING:
+                raise
+        # Read the rest of the commit only now that the node's signature shows that it has parts.
+        return open_confirms(blob, sender, mesh, key, self.files(ref, commit))
 
     def put(self, refs: Mapping[str, Mapping[str, bytes] | None], now: int) -> None:
         """Force-push each ref as a single commit of its files, or delete it for None. Raises `RepoError`."""

@@ -15,14 +15,22 @@ from msgspec import Struct, field
 
 from gitmesh import fsops
 from gitmesh.core.model.codec import encode
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion, provider_versions, reader_version
-from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import SealedHeader, SecretRole, Slice, sealed_name
 from gitmesh.trust.envelope import DocumentKind, open_envelope
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, raw_sealing_key
 from gitmesh.trust.seal import seal
-from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex, build_index_entry, rotation_state_of
+from gitmesh.trust.vault_index import (
+    INDEX,
+    IndexSecret,
+    VaultIndex,
+    build_index_entry,
+    index_files,
+    index_parts,
+    rotation_state_of,
+)
 from gitmesh.vault.approved_secrets import ApprovedSecrets
 from gitmesh.vault.incoming import IncomingConfirms, signed_index
 from gitmesh.vault.state import IndexState, VaultState
@@ -177,7 +185,7 @@ class Sealer(Struct, frozen=True):
                 key = self.update.contents.keys.get(secret) if own else None
                 index[secret] = build_index_entry(state.rotation_state, state.by, since, key)
         if files or last.index is not None:
-            files[INDEX] = self._next_index(node, index, last)
+            files |= self._next_index(node, index, last)
         return files
 
     def _versions_for_roles(
@@ -230,13 +238,16 @@ class Sealer(Struct, frozen=True):
             version=value.version,
         )
 
-    def _next_index(self, node: str, secrets: Mapping[str, IndexSecret], last: _LastSealedFiles) -> bytes:
+    def _next_index(
+        self, node: str, secrets: Mapping[str, IndexSecret], last: _LastSealedFiles
+    ) -> dict[str, bytes]:
         """Return the node's last signed index if its entries are unchanged, otherwise sign the next one."""
         kept = self.state.indexes.get(node)
         seq = kept.seq if kept is not None and kept.epoch == self.approved_secrets.vault.epoch else 0
+        split = self.approved_secrets.splits(sum(node_of(each) != node for each in secrets))
         if last.index is not None and last.index.seq >= seq:
-            if last.index.secrets == secrets:
-                return last.files[INDEX]
+            if last.index.secrets == secrets and bool(parts := index_parts(last.files)) == split:
+                return {**parts, INDEX: last.files[INDEX]}
             seq = last.index.seq
         index = VaultIndex(
             mesh=self.approved_secrets.mesh,
@@ -247,7 +258,7 @@ class Sealer(Struct, frozen=True):
             approval_seq=self.approved_secrets.head.approval.seq,
             secrets=secrets,
         )
-        return sign_document(index, [self.sign])
+        return index_files(index, self.sign, split=split)
 
     # --- the folder ------------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from gitmesh.trust.document_bytes import read_signed
 from gitmesh.trust.documents import Answers, Slice, sealed_name
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import raw_signing_key
-from gitmesh.trust.vault_index import INDEX, VaultIndex, rotation_state_of
+from gitmesh.trust.vault_index import INDEX, INDEX_PARTS, VaultIndex, rotation_state_of
 from gitmesh.trust.verify import Head, accept_answers
 
 
@@ -71,7 +71,14 @@ def read_vault_index(slice_: Slice, head: Head, sealed: Mapping[str, bytes]) -> 
         return None
     root = head.trusted.root
     vault = root.roles.vault
-    index, _ = read_signed(VaultIndex, sealed[INDEX], root.mesh, keys=[raw_signing_key(vault.sign)])
+    index, _ = read_signed(
+        VaultIndex,
+        sealed[INDEX],
+        root.mesh,
+        keys=[raw_signing_key(vault.sign)],
+        layout=INDEX_PARTS,
+        files=sealed,
+    )
     if (index.node, index.epoch) != (slice_.node, vault.epoch):
         raise VerificationError(VerificationReason.NOT_IN_MESH, "the index belongs to another node or epoch")
     return index

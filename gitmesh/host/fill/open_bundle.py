@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from typing import TypeVar
 
 from msgspec import Struct, field
@@ -21,10 +21,19 @@ from gitmesh.trust.documents import SealedHeader, sealed_name
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SealingKey, raw_signing_key
+from gitmesh.trust.parts import join_document
 from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.seal import open_sealed
 from gitmesh.trust.secret import Secret
-from gitmesh.trust.vault_index import INDEX, IndexSecret, KeyOrigin, VaultIndex, rotation_state_of
+from gitmesh.trust.vault_index import (
+    INDEX,
+    INDEX_PARTS,
+    IndexSecret,
+    KeyOrigin,
+    VaultIndex,
+    index_parts,
+    rotation_state_of,
+)
 from gitmesh.trust.verify import (
     MAX_MAILBOX_DOCUMENT,
     Bundle,
@@ -112,15 +121,16 @@ def open_bundle(
     """
     verified = verify(Bundle.from_files(files), trusted, counters, node=node, keys=keys, now=now)
     declaration, kept = read_declaration(verified.declaration, verified.parts), kept or {}
+    unseal = cache(open_sealed)  # the fetched and stored bundles share most of their values
 
     def open_ignoring_counters(written: Mapping[str, bytes]) -> _OpenedSecrets:
         """Decrypt the vault's documents in `written` without checking their sequence numbers."""
         unseen = replace(verified, counters=Counters(root_version=verified.counters.root_version))
-        return _BundleOpener(without_vault(files) | only_vault(written), {}, unseen, declaration).open(
-            seal, earlier
-        )
+        return _BundleOpener(
+            without_vault(files) | only_vault(written), {}, unseen, declaration, unseal
+        ).open(seal, earlier)
 
-    opener = _BundleOpener(files, kept, verified, declaration)
+    opener = _BundleOpener(files, kept, verified, declaration, unseal)
     opened = opener.open(seal, earlier)
     known = known or {}
     retained = _retained_secrets(kept or files, declaration)
@@ -211,12 +221,11 @@ def _retained_secrets(kept: Mapping[str, bytes], declaration: Declaration) -> di
     """
     retained = {path: blob for path, blob in kept.items() if path.startswith(_RETAINED_PREFIX)}
     names = {sealed_name(secret, slot) for secret in declaration.secrets for slot in "ab"}
-    if only_vault(kept).keys() - names - {INDEX}:
+    if any(path.count("/") == 1 for path in only_vault(kept).keys() - names):  # values, not the index
         with suppress(VerificationError, KeyError):
             # The index was verified when stored, and each value is verified again when decrypted.
-            named = read_unverified(kept[INDEX], DocumentKind.VAULT_INDEX, MAX_MAILBOX_DOCUMENT).payload[
-                "secrets"
-            ]
+            index = read_unverified(kept[INDEX], DocumentKind.VAULT_INDEX, MAX_MAILBOX_DOCUMENT).payload
+            named = join_document(INDEX_PARTS, index, kept)["secrets"]
             for secret, spec in read_declaration(kept["declaration.json"], kept).secrets.items():
                 if secret not in declaration.secrets and _is_data_bound(spec) and secret in named:
                     slot, version = named[secret]["slot"], named[secret]["version"]
@@ -280,7 +289,9 @@ class _BundleOpener:
         kept: Mapping[str, bytes],
         verified: VerifiedBundle,
         declaration: Declaration,
+        unseal: Callable[[bytes, SealedHeader, SealingKey, bytes], Secret],
     ) -> None:
+        self._open_sealed = unseal
         self.verified = verified
         self.declaration = declaration
         self.counters = verified.counters
@@ -348,13 +359,20 @@ class _BundleOpener:
         """
         if INDEX not in self._files and (self.counters.vault.seq == 0 or not self.declaration.secrets):
             return None
-        found = self._read_with_fallback(
-            INDEX, "vault", lambda blob: verify_index(blob, self.verified, self.counters)
-        )
+        # The same index may be complete only in the stored bundle, so each attempt uses its own parts.
+        sources, tried = (each for each in (self._files, self._kept) if INDEX in each), self._files
+
+        def verify_with_parts(blob: bytes) -> tuple[VaultIndex, Counters]:
+            nonlocal tried
+            tried = next(sources)
+            return verify_index(blob, self.verified, self.counters, tried)
+
+        found = self._read_with_fallback(INDEX, "vault", verify_with_parts)
         if found is None:
             return None
         index, self.counters = found
-        if self.used[INDEX] != self._files.get(INDEX):
+        self.used |= index_parts(tried)
+        if tried is not self._files:
             # Values sealed with a rejected index are rejected too.
             self._files = without_vault(self._files) | only_vault(self._kept)
         return index
@@ -422,12 +440,12 @@ class _BundleOpener:
     ) -> Secret:
         """Decrypt a value with `seal`, or else with the `earlier` key, which marks renewal unfinished."""
         try:
-            return open_sealed(blob, expected=header, key=seal, vault=vault)
+            return self._open_sealed(blob, header, seal, vault)
         except VerificationError:
             if earlier is None:
                 raise
             before = replace(header, node_epoch=header.node_epoch - 1)
-            value = open_sealed(blob, expected=before, key=earlier, vault=vault)
+            value = self._open_sealed(blob, before, earlier, vault)
             self.renewed = False
             return value
 

@@ -131,6 +131,9 @@ class ProvisionResult(Struct):
     steady: dict[tuple[str, str], tuple[Backend, str]] = field(default_factory=dict)
     """The backends that need no work while they keep this `observation.server_state`."""
 
+    def count_messages(self) -> int:
+        return len(self.failed) + len(self.waiting) + len(self.remarks) + len(self.changes)
+
     def add_timeout(self, provider: str, backend: str) -> None:
         """Record a backend timeout once, however many consumers it affects."""
         failure = (provider, f"{backend} did not respond in time")
@@ -343,13 +346,12 @@ class _Provision(Struct):
         deadline = time.monotonic() + SERVE_SECONDS
         if len(serving) > observation.MANY_CONSUMERS and not self.unreachable:
             serving = sorted(serving, key=lambda each: each.was_provisioned(each.value))  # new work first
-        reported = (self.provided.failed, self.provided.waiting, self.provided.remarks, self.provided.changes)
         for number, each in enumerate(serving, 1):
             self.progress(f"{self.id}: provisioning consumer {number} of {len(serving)}")
-            before = sum(map(len, reported))
+            before = self.provided.count_messages()
             if time.monotonic() > deadline and not self.unreachable:
                 self._mark_unreachable(BackendBusyError("gitmesh continues provisioning in the next pull"))
-            if each.serve(done) and sum(map(len, reported)) == before:
+            if each.serve(done) and self.provided.count_messages() == before:
                 passed.add(each.consumer.as_)
         return passed
 

@@ -54,7 +54,14 @@ class WatchedServer(Struct, frozen=True):
         if backend.admin is not None:
             admin = seal_issued(backend.admin, "", node.node, epoch=0, secret=name, vault=own)
         return cls(
-            name, backend.address, backend.port, backend.login, admin, backend.location, backend.serves, state
+            adapter=name,
+            address=backend.address,
+            port=backend.port,
+            login=backend.login,
+            admin=admin,
+            location=backend.location,
+            serves=backend.serves,
+            state=state,
         )
 
     def is_unchanged(self, node: Installation) -> bool:

@@ -20,6 +20,7 @@ from gitmesh.host.node.state import APPLIED, FAILED
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.summaries import summarise_report
+from gitmesh.trust import parts
 from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import (
     Answers,
@@ -27,13 +28,14 @@ from gitmesh.trust.documents import (
     ApplyReport,
     AssignmentNote,
     Confirm,
+    Confirms,
     Report,
     ReportedPause,
     ReportedRemotes,
     ReportedWait,
 )
 from gitmesh.trust.keys import SigningKey, raw_sealing_key
-from gitmesh.trust.seal import seal_confirms, seal_issued
+from gitmesh.trust.seal import confirms_files, seal_issued
 from gitmesh.trust.verify import VerifiedBundle
 from gitmesh.trust.witness import held_confirm
 
@@ -192,11 +194,10 @@ def sign_outgoing(
         confirms |= {
             secret: decode(Confirm, each["confirm"]) for secret, each in content.get("held", {}).items()
         }
-        return {
-            "confirms.json": seal_confirms(
-                confirms, mesh, sent.when, node=node, epoch=epoch, seq=sent.seq, key=sign, vault=vault
-            )
-        }
+        header = Confirms(mesh=mesh, issued=sent.when, node=node, epoch=epoch, seq=sent.seq, ct="")
+        # Only the formats in which the vault reads parts have parts on the deploy branch.
+        split = bool(verified.parts) and len(confirms) > parts.MANY_ENTRIES
+        return confirms_files(confirms, header, sign, vault, split=split)
     if ref == mailbox_ref("report", node):
         applied = None if content["applied"] is None else decode(ApplyReport, content["applied"])
         runs = None if content.get("runs") is None else tuple(content["runs"])
