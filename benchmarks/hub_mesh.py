@@ -6,6 +6,7 @@ Use it only inside `run_isolated`, because folder nodes connect to the addresses
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -58,6 +59,12 @@ def run_isolated(module: str, *arguments: object) -> Any:
     return json.loads(done.stdout)
 
 
+def restart_isolated(module: str) -> None:
+    """Replace this process with the same command in a new network namespace, unless it is in one."""
+    if not is_isolated():
+        os.execvp(ISOLATE[0], [*ISOLATE, sys.executable, "-m", module, *sys.argv[1:]])
+
+
 def is_isolated() -> bool:
     """Return whether this process has no network other than loopback."""
     shown = subprocess.run(["ip", "-json", "link", "show", "up"], capture_output=True, check=True)
@@ -89,7 +96,7 @@ class HubMesh:
         _replace_in(self.mesh / f"nodes/{HUB}.yaml", r"address: .*", f"address: {ADDRESS}")
         run_genesis(open_mesh(self.mesh), self.root(HUB), None, int(time.time()))
         digest = open_root((self.mesh / "trust/1.root.json").read_bytes()).digest
-        self.members = [f"n{number}" for number in range(2, 2 + members)]  # n1 has no database
+        self.members += [f"n{number}" for number in range(2, 2 + members)]  # n1 has no database
         for file in (self.mesh / "nodes").iterdir():
             if file.stem in (HUB, *self.members):
                 keys = install_node_identity(file.stem, self.root(file.stem), url, url, digest)

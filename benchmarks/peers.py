@@ -1,16 +1,15 @@
 """Measure other tools on comparable work: N nodes, each with its own variables and one output.
 
-Each tool gets the smallest equivalent task, and startup is included. Tools missing from PATH are reported and
-skipped.
+Each tool gets the smallest equivalent task, and startup is included.
 """
 
 from __future__ import annotations
 
-import shutil
+import json
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks.measure import Figure, measure
+from benchmarks.measure import Figure, measure, measure_once
 
 
 def ansible(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
@@ -47,8 +46,16 @@ def kapitan(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
     return measure(["kapitan", "compile", "--parallelism", "2"], folder, runs)
 
 
-PEERS: dict[str, Callable[[int, int, Path, int], Figure]] = {"ansible": ansible, "kapitan": kapitan}
+def tofu(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
+    """Measure OpenTofu planning one new `terraform_data` resource per node."""
+    for node in range(nodes):
+        apps = {f"app{each}": {"name": f"app{each}.n{node}.example.org"} for each in range(assignments)}
+        resource = f'resource "terraform_data" "n{node}" {{\n  input = {json.dumps(apps)}\n}}\n'
+        (folder / f"n{node}.tf").write_text(resource)
+    measure_once(["tofu", "init"], folder)
+    return measure(["tofu", "plan", "-lock=false"], folder, runs)
 
 
-def is_installed(peer: str) -> bool:
-    return shutil.which(peer) is not None
+PEERS: dict[str, Callable[[int, int, Path, int], Figure]] = {
+    each.__name__: each for each in (ansible, kapitan, tofu)
+}

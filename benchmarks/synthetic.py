@@ -25,7 +25,7 @@ FOUNDATION = {
 MODULES = 70
 MOST_NODES = 60_000
 PAGES = "n1"
-"""The default node for page modules."""
+"""The node for page modules."""
 _PAGE = """\
 module: {name}
 about: A page.
@@ -42,10 +42,8 @@ containers:
 """
 
 
-def mesh_files(
-    nodes: int, assignments: int, modules: int = MODULES, pages: str = PAGES
-) -> Iterator[tuple[str, bytes]]:
-    """Yield (path, content) for every mesh file, with page modules on the node `pages`.
+def mesh_files(nodes: int, assignments: int, modules: int = MODULES) -> Iterator[tuple[str, bytes]]:
+    """Yield (path, content) for every mesh file, with page modules on the node `PAGES`.
 
     Raises `ValueError` if the counts are out of range.
     """
@@ -60,7 +58,7 @@ def mesh_files(
         node = f"n{number}"
         yield f"nodes/{node}.yaml", _node_file(number)
         for place in range(assignments):
-            name = f"page{place}" if node == pages else names[(number + place) % modules]
+            name = f"page{place}" if node == PAGES else names[(number + place) % modules]
             content = f"values: {{web.name: {name}.{node}.example.org}}\n"
             yield f"assignments/{node}/{name}.yaml", content.encode()
     for place in range(assignments):

@@ -15,9 +15,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.deploy import PULL, BenchmarkMesh, deploy_once
-from benchmarks.measure import ENVIRONMENT, measure, measure_once
-from benchmarks.synthetic import mesh_files, write
+from benchmarks.hub_mesh import HubMesh, restart_isolated
+from benchmarks.measure import ENVIRONMENT, PROJECT, measure, measure_once
 
 SIZES = (10, 1000)
 NOTHING_NEW, OWN_CHANGE = 2 << 10, 32 << 10
@@ -103,6 +102,7 @@ def main() -> int:
     )
     parser.add_argument("--runs", type=int, default=5, help="runs per measurement (default: 5)")
     options = parser.parse_args()
+    restart_isolated("benchmarks.wire")
     for nodes in options.nodes or SIZES:
         with tempfile.TemporaryDirectory(prefix="gitmesh-wire-") as folder:
             benchmark_traffic(nodes, Path(folder), options.runs)
@@ -113,9 +113,9 @@ def benchmark_traffic(nodes: int, folder: Path, runs: int) -> None:
     """Print the traffic and timings of pulls in a mesh of `nodes` nodes."""
     # Use the last node: refs are advertised by prefix, so n1 would also receive n10 to n19.
     node = f"n{nodes - 1}"
-    write(folder / "files", mesh_files(nodes, 1, pages=node))
-    fixture = BenchmarkMesh(folder / "files", folder, node)
-    deploy_once(folder, folder / "pushed.json")
+    fixture = HubMesh(PROJECT, folder)
+    fixture.members = [node]
+    fixture.create(nodes, databases=0)
     wire = TrafficCounter.make(folder / "programs")
     pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(fixture.root(node))]
     for _ in range(3):  # the second pull reports on the first, and the third is idle
@@ -132,9 +132,9 @@ def benchmark_traffic(nodes: int, folder: Path, runs: int) -> None:
     seconds = measure(pull, folder, runs)
     fetching = measure(fetch, folder, runs)
     for label, figure in (("pull", seconds), ("git fetch", fetching)):
-        print(f"{nodes} nodes, no changes, {label} (target {PULL} s): {figure}")
-    fixture.change(1)
-    deploy_once(folder, folder / "pushed.json")
+        print(f"{nodes} nodes, no changes, {label}: {figure}")
+    (fixture.mesh / f"assignments/{node}/page0.yaml").write_text("values: {web.name: new.example.org}\n")
+    fixture.deploy()
     _print_traffic(
         nodes,
         "one assignment changed",
