@@ -11,7 +11,7 @@ from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.report.what_if import _data_on_node
+from gitmesh.report.what_if import loss_of
 from tests.cases.test_cases import HERE
 from tests.core.commit_sequence import (
     AT_SPARTA,
@@ -115,7 +115,8 @@ def test_one_commit_declares_a_transfer_and_its_receipt_orphans_the_old_copy(fir
 
 
 def test_what_if_counts_the_source_until_the_receipt(first):
-    assert [each.requirement for each in _data_on_node("athens", deploy(first, MOVE).record)] == ["data"]
+    loss = loss_of("athens", (), deploy(first, MOVE).record, ())
+    assert [each.requirement for each in loss.kept] == ["data"]
 
 
 def test_consumers_hold_while_their_server_moves(first):
