@@ -1,82 +1,69 @@
 """Staged rollouts (G16). The controller decides only when nodes apply a change, never its content.
 
-All nodes share one approval from the start. Nodes outside the first group keep their running version of a
-module until a later deploy no longer lists that module.
+All nodes share one approval from the start. A node keeps its running version of a module until a deploy
+releases the node's stage.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.rollout import first_nodes, next_rollout, nodes_by_module
+from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.rollout import ModuleRollout
 from gitmesh.core.model.schedule import seconds
-from gitmesh.deploy.content import approved_record, unverified_record
+from gitmesh.core.plan.service_changes import Snapshot
+from gitmesh.core.plan.stages import has_stages, plan_stages
+from gitmesh.deploy.content import unverified_record
 from gitmesh.deploy.remote_state import RemoteState
-from gitmesh.repo.git.objects import MalformedCommitError, folders_of
-from gitmesh.repo.git.transport import RepoError
-from gitmesh.trust.documents import Rollout, SourceCommit
-from gitmesh.trust.verify import Head
+from gitmesh.deploy.snapshots import read_deployed
+from gitmesh.trust.declaration_bytes import read_declaration_index
+from gitmesh.trust.documents import Report, Rollout
+from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
 
 
-def remaining_rollout(remote_state: RemoteState) -> Rollout | None:
-    """Return the current rollout without the modules proven on the first nodes, or None if none remain."""
-    head = remote_state.head
-    if head is None or head.deploy.rollout is None:
+def continue_rollout(state: RemoteState) -> Rollout | None:
+    """Return the deployed rollout after its due steps, ignoring main, which may be invalid or unapproved."""
+    if state.head is None or (rollout := state.head.deploy.rollout) is None:
         return None
-    rollout = head.deploy.rollout
-    proven = _proven_modules(remote_state, head, rollout)
-    modules = {module: seq for module, seq in rollout.modules.items() if module not in proven}
-    return replace(rollout, modules=modules) if modules else None
+    before = decode_rollouts(rollout, state.record.assignments)
+    after = _advance(before, state.reports)
+    return (
+        rollout if after == before else encode_rollouts(after, rollout.healthy, staged=bool(rollout.stages))
+    )
 
 
-def plan_rollout(
-    remote_state: RemoteState, files: Mapping[str, bytes], source: SourceCommit, seq: int
-) -> Rollout | None:
-    """Return the rollout for deploy `seq` of `files`, or None if all nodes apply it at once."""
-    head, policy = remote_state.head, remote_state.mesh.rollout
-    remaining = remaining_rollout(remote_state)
-    if head is None or all(remote_state.seen.files.get(path) == blob for path, blob in files.items()):
-        return remaining
-    if policy is None:
+def plan_rollout(state: RemoteState, files: Mapping[str, bytes]) -> Rollout | None:
+    """Return the rollout for deploying `state.mesh` as `files`, or None if all nodes apply it at once."""
+    mesh = state.mesh
+    if mesh.rollout is None or state.head is None or state.seen.commit is None:
         return None
-    runs = nodes_by_module(unverified_record(files).assignments)
-    first = first_nodes(remote_state.mesh, policy.first)
-    ongoing = {} if remaining is None else remaining.modules
-    changed = _changed_modules(remote_state, head.approval.source, source) & runs.keys()
-    modules = next_rollout(ongoing, changed, runs, first, seq)
-    return Rollout(first, seconds(policy.healthy), modules) if modules else None
+    paths = {name: f"nodes/{name}/declaration.json" for name, node in mesh.nodes.items() if node.is_member}
+    changed = [node for node, path in paths.items() if files[path] != state.seen.files.get(path)]
+    is_planned = not changed and state.head.approval.source.commit == state.commit
+    if is_planned or (deployed := read_deployed(state.cache, state.seen.commit)) is None:
+        return continue_rollout(state)
+
+    @cache
+    def assignments(node: str) -> Mapping[str, AssignmentSpec] | None:
+        return read_declaration_index(files[paths[node]]).assignments if node in paths else None
+
+    new = Snapshot(assignments, cache(lambda: unverified_record(files)))
+    rollouts = _advance(plan_stages(mesh, deployed, new, changed, state.next_deploy).rollouts, state.reports)
+    staged = bool(rollouts) and has_stages(new.record().formats)
+    return encode_rollouts(rollouts, seconds(mesh.rollout.healthy), staged=staged)
 
 
-def _changed_modules(remote_state: RemoteState, before: SourceCommit, after: SourceCommit) -> set[str]:
-    """Return the modules whose folder or catalogue differs between two commits (all if `before` is gone).
-
-    A change that does not affect a node's services causes no wait.
-    """
-    same = set()
-    try:
-        for folder in ("modules", "catalogue"):
-            old, new = (folders_of(remote_state.cache, each.commit, folder) for each in (before, after))
-            same |= {(folder, name) for name in old.keys() & new.keys() if old[name] == new[name]}
-    except (MalformedCommitError, RepoError):
-        same = set()
-    return {
-        name
-        for name, module in remote_state.mesh.modules.items()
-        if tuple(module.at.file.split("/")[:2]) not in same
-    }
-
-
-def _proven_modules(remote_state: RemoteState, head: Head, rollout: Rollout) -> set[str]:
-    """Return the modules that have been healthy long enough on every first node that runs them."""
-    runs = nodes_by_module(approved_record(remote_state.seen.files, head).assignments)
-    reports = remote_state.reports
-    return {
-        module
-        for module, seq in rollout.modules.items()
-        if all(
-            node in reports and reports[node].deploy_seq >= seq and module in (reports[node].proven or ())
-            for node in runs.get(module, set()) & set(rollout.first)
-        )
-    }
+def _advance(
+    rollouts: Mapping[str, ModuleRollout], reports: Mapping[str, Report]
+) -> dict[str, ModuleRollout]:
+    """Release the next stage of each module that all reached nodes prove. The last stage ends a rollout."""
+    found = {}
+    for module, each in rollouts.items():
+        if all(node in reports and reports[node].proves(module, each.since) for node in each.reached):
+            each = replace(each, current=each.current + 1)
+        if each.held:
+            found[module] = each
+    return found

@@ -41,13 +41,13 @@ from gitmesh.deploy.rebuild_approval import (
 from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_root
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
-from gitmesh.deploy.rollout import plan_rollout, remaining_rollout
+from gitmesh.deploy.rollout import continue_rollout, plan_rollout
 from gitmesh.repo.git.transport import Access, PushRaceError, RepoError, without_credentials
 from gitmesh.repo.git.tree import changed_files
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import HighWaterMark
 from gitmesh.trust.document_bytes import payload_of, sign_document
-from gitmesh.trust.documents import MOVED_REF, Approval, Deploy, Rollout, Root
+from gitmesh.trust.documents import MOVED_REF, Approval, Deploy, Report, Rollout, Root
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.people import People
 from gitmesh.trust.verify import Head
@@ -66,9 +66,9 @@ class DeployResult(Struct, frozen=True):
 
     `seq` is the current deploy (0 for none), `pushed` the changed refs, `absent` the unenrolled nodes and
     `files` main's files. `held` is the action required from operators, and `expires` their approval's expiry
-    in seconds (0 with approval by merge). `rollout` lists changes limited to the first nodes, and `unheard`
-    is the error that prevented reading their reports. `changed_files` are the mesh files that differ from
-    the previous deploy's.
+    in seconds (0 with approval by merge). `deploy` is the current document, `assignments` the IDs on main,
+    and `unheard` the error that prevented reading the `reports` that the next step needs.
+    `changed_files` are the mesh files that differ from the previous deploy's.
     """
 
     commit: str
@@ -79,9 +79,15 @@ class DeployResult(Struct, frozen=True):
     absent: tuple[str, ...] = ()
     held: Blocker | None = None
     expires: int = 0
-    rollout: Rollout | None = None
+    deploy: Deploy | None = None
     unheard: RepoError | None = None
+    reports: Mapping[str, Report] = {}
+    assignments: tuple[str, ...] = ()
     changed_files: tuple[str, ...] = ()
+
+    @property
+    def rollout(self) -> Rollout | None:
+        return None if self.deploy is None else self.deploy.rollout
 
 
 class ClockNotSetError(RepoError):
@@ -161,6 +167,8 @@ class Controller(Struct, frozen=True):
             absent=_unenrolled_nodes(remote_state.mesh),
             held=blocker,
             unheard=remote_state.unheard,
+            reports=remote_state.reports,
+            assignments=tuple(remote_state.mesh.assignments),
         )
         if refusals and (advice := advice_on_refusal(remote_state)):
             result = replace(result, held=Blocker(*advice, refused=True))
@@ -234,6 +242,7 @@ class Controller(Struct, frozen=True):
         Empty `files` renew the current deploy, except after a restore, when nothing is published.
         """
         head = remote_state.head
+        rollout = plan_rollout(remote_state, files) if files else continue_rollout(remote_state)
         if files:
             source = remote_state.source
         elif head is None:
@@ -257,7 +266,7 @@ class Controller(Struct, frozen=True):
                     remote_state.trusted.root, self.key.public_text
                 ):
                     return replace(result, seq=remote_state.last.deploy.seq)
-        if head is not None and self._is_up_to_date(remote_state, head, files):
+        if head is not None and self._is_up_to_date(remote_state, head, files, rollout):
             return self._repair_refs(remote_state, head, result)
         prev = "" if head is None else head.approval_sha256
         approval = build_approval(
@@ -268,7 +277,9 @@ class Controller(Struct, frozen=True):
             prev=prev,
             now=remote_state.time,
         )
-        return self._publish(remote_state, result, files, approval, sign_document(approval, [self.key]))
+        return self._publish(
+            remote_state, result, files, approval, sign_document(approval, [self.key]), rollout=rollout
+        )
 
     # --- operators approve -------------------------------------------------------------------------------
 
@@ -322,7 +333,7 @@ class Controller(Struct, frozen=True):
                 blocker = by_nodes
             else:
                 return self._publish_first(found, result, more=len(queue.approvals) > 1)
-        return self._renew(remote_state, replace(result, held=blocker))
+        return self._renew(remote_state, replace(result, held=blocker), is_main=is_same)
 
     def _publish_renewal_only(
         self, remote_state: RemoteState, result: DeployResult, queue: ApprovalQueue
@@ -338,7 +349,10 @@ class Controller(Struct, frozen=True):
         """Publish the first pending approval, then deploy again if `more` are queued or main has advanced."""
         approval = found.pending.approval
         result = replace(result, expires=approval.expires)
-        published = self._publish(found.state, result, found.files, approval, found.pending.blob)
+        rollout = plan_rollout(found.state, found.files)
+        published = self._publish(
+            found.state, result, found.files, approval, found.pending.blob, rollout=rollout
+        )
         if not more and approval.source.commit == result.commit:
             return published
         return self._deploy_again(published.pushed)
@@ -348,8 +362,13 @@ class Controller(Struct, frozen=True):
         then = replace(self, restored=False)._deploy_once()
         return replace(then, pushed=tuple(dict.fromkeys([*pushed, *then.pushed])))
 
-    def _renew(self, remote_state: RemoteState, result: DeployResult) -> DeployResult:
-        """Renew the current deploy under the deployed trust root, if due and the approval is still valid."""
+    def _renew(
+        self, remote_state: RemoteState, result: DeployResult, *, is_main: bool = False
+    ) -> DeployResult:
+        """Renew the current deploy under the deployed trust root, if due and the approval is still valid.
+
+        `is_main` means that the approval covers main, whose labels and rollout settings therefore apply.
+        """
         head = remote_state.head
         if head is None:
             return result
@@ -369,21 +388,29 @@ class Controller(Struct, frozen=True):
             # A new controller key on main takes effect only once operators approve its trust root.
             return result
         files = approved_files(remote_state.seen.files, head)
-        if self._is_up_to_date(remote_state, head, files):
+        rollout = plan_rollout(remote_state, files) if is_main else continue_rollout(remote_state)
+        if self._is_up_to_date(remote_state, head, files, rollout):
             return self._repair_refs(remote_state, head, result)
         return self._publish(
-            remote_state, result, files, head.approval, remote_state.seen.files["approval.json"]
+            remote_state,
+            result,
+            files,
+            head.approval,
+            remote_state.seen.files["approval.json"],
+            rollout=rollout,
         )
 
     # --- either way --------------------------------------------------------------------------------------
 
-    def _is_up_to_date(self, remote_state: RemoteState, head: Head, files: Mapping[str, bytes]) -> bool:
+    def _is_up_to_date(
+        self, remote_state: RemoteState, head: Head, files: Mapping[str, bytes], rollout: Rollout | None
+    ) -> bool:
         """Return whether `files` are deployed and no renewal, rollout step or confirmation is due."""
         seen = {path: blob for path, blob in remote_state.seen.files.items() if path not in SIGNED_PATHS}
         deploy = head.deploy
         due = (
             not deploy.issued <= remote_state.time < deploy.issued + RENEW_AFTER
-            or remaining_rollout(remote_state) != deploy.rollout
+            or rollout != deploy.rollout
             or remote_state.confirmed != (deploy.confirmed or ())
         )
         return seen == {**files, **remote_state.roots} and not due and not remote_state.restored
@@ -392,7 +419,7 @@ class Controller(Struct, frozen=True):
         """Repair refs left inconsistent by an interrupted deploy, without signing a new deploy."""
         deploy = head.deploy
         pushed = self._push(remote_state, remote_state.seen.files, deploy.seq)
-        return replace(result, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
+        return replace(result, seq=deploy.seq, pushed=pushed, deploy=deploy)
 
     def _publish(
         self,
@@ -401,6 +428,8 @@ class Controller(Struct, frozen=True):
         files: Mapping[str, bytes],
         approval: Approval,
         blob: bytes,
+        *,
+        rollout: Rollout | None,
     ) -> DeployResult:
         """Sign a new deploy and publish it with `files` and the approval's envelope `blob`."""
         if not self.restored:
@@ -416,7 +445,7 @@ class Controller(Struct, frozen=True):
             approval_seq=named.seq,
             approval_sha256=named.digest,
             expires=remote_state.time + min(DEPLOY_LIFE, root.limits.deploy_max_age),
-            rollout=plan_rollout(remote_state, files, approval.source, remote_state.next_deploy),
+            rollout=rollout,
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
@@ -438,7 +467,7 @@ class Controller(Struct, frozen=True):
                 newest=max(root.issued, approval.issued, deploy.issued),
             )
         )
-        return replace(result, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
+        return replace(result, seq=deploy.seq, pushed=pushed, deploy=deploy)
 
     def _push(self, remote_state: RemoteState, files: Mapping[str, bytes], seq: int) -> tuple[str, ...]:
         self.on_progress(f"publishing deploy {seq}")

@@ -23,6 +23,7 @@ from gitmesh.core.model.frozen_text import (
     parse_unreachable,
 )
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, describe_losses
 from gitmesh.report.wording import join_with_and, short_time
@@ -112,7 +113,8 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
         condition = each.condition
         node = subject_node(condition.subject)
         words = re.sub(rf"\b{re.escape(node)}\b|\b[\d.:-]{{5,}}\b", "", condition.message)
-        if GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
+        is_rollout = condition.reason in ROLLOUT_REASONS and node == condition.subject
+        if is_rollout or GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
             words = f"{condition.subject}: {condition.message}"
         key = (
             condition.subject.rpartition("@")[0],
@@ -138,6 +140,7 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
 def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
     """Yield the mesh's and nodes' current conditions, plus one for each unreachable target."""
     yield from status.conditions
+    yield from (each.condition for each in status.rollouts)
     states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
     reported = [each for node in status.nodes for each in node.conditions]
     # A provider's complaint may be transient if the consumer has not applied this deployment yet.
@@ -265,6 +268,8 @@ class _CauseGraph:
             yield self._expired
         if reason is Reason.AWAITS_PULL:
             yield self._find(node, Reason.DEPLOY_REFUSED)
+        elif reason is Reason.AWAITS_ROLLOUT and "@" in subject:
+            yield self._find(subject.partition("@")[0], Reason.ROLLOUT_STOPPED, reason)
         elif reason is Reason.AWAITS_DEPLOY:
             yield self._find(self._controller, Reason.JOB_FAILED)
         elif reason is Reason.JOB_FAILED and subject == self._controller:

@@ -23,8 +23,10 @@ from gitmesh.report import status as by_node
 from gitmesh.report.backups import backup_summary
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node
 from gitmesh.report.hint import Hint
+from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.safe import safe
 from gitmesh.report.ssh_commands import Ssh, hint_with_ssh, with_ssh
+from gitmesh.report.stages import stage_lines
 from gitmesh.report.status import APPLIED, MeshStatus, NodeStatus, collapse_remarks
 from gitmesh.report.wording import join_with_and, pluralize, short_time
 
@@ -209,6 +211,8 @@ def describe_cause(cause: Cause, separator: str = "; ") -> str:
 def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     """Return the commands that may fix a condition, likeliest first. Ordinary waits have none."""
     subject = condition.subject
+    if condition.reason is Reason.ROLLOUT_STOPPED:
+        return [hint for each in status.rollouts if each.module == subject for hint in each.hints]
     if condition.reason is Reason.ROTATING:
         return [way for each in status.rotations if each.secret == subject for way in each.hints]
     if not condition.severity.needs_attention and condition.reason is not Reason.AWAITS_APPROVAL:
@@ -254,6 +258,9 @@ def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[
     effects = ways + effects
     yield f"{condition.severity:<8} {first}"
     yield from (f"{_INDENT}{each}" for each in effects)
+    for progress in status.rollouts if condition.reason in ROLLOUT_REASONS else ():
+        if progress.module == condition.subject:
+            yield from (f"{_INDENT}{line}" for line in stage_lines(progress.rollout))
     if cause.alike:
         others = list(map(subject_node, cause.alike))
         yield f"{_INDENT}the same on {pluralize(len(others), 'more node')}: {join_with_and(others)}"

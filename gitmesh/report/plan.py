@@ -14,15 +14,23 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.review import ValueChange
+from gitmesh.core.plan.stages import Exemption
 from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.safe import safe
+from gitmesh.report.stages import stage_lines, stages_json
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 
 _MAX_HIGHLIGHTS = 10
 _MAX_EXAMPLES = 3
 _VERBS = frozenset(each.value for each in Verb)
 
+_EXEMPTIONS = {
+    Exemption.REVERT: "the change is a revert",
+    Exemption.RELOCATED: "the service, its data or its provider moves",
+    Exemption.SKIPPED: "`rollout.skip` lists the module",
+    Exemption.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
+}
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
@@ -81,7 +89,7 @@ def _mesh_sections(plan: MeshPlan) -> list[OutlineItem]:
     found += _section("secrets", (OutlineItem(_describe_secret(each)) for each in plan.secrets))
     found += _section("data", (OutlineItem(_describe_step(each)) for each in plan.kept))
     found += _section("values", (OutlineItem(_describe_value_change(each)) for each in plan.values))
-    found += _section("held back until the rollout succeeds on the first nodes", map(OutlineItem, plan.held))
+    found += _rollout_items(plan)
     found += _section("because of", _cause_items(plan))
     moved = {old: new for old, new in plan.moved.items() if renamed_id(old, plan.renamed) != new}
     found += _section("moved", (OutlineItem(f"{old} to {new}") for old, new in moved.items()))
@@ -92,6 +100,15 @@ def _mesh_sections(plan: MeshPlan) -> list[OutlineItem]:
         "tentative, if no other change is merged first", (OutlineItem(each) for each in plan.tentative)
     )
     return found
+
+
+def _rollout_items(plan: MeshPlan) -> Iterator[OutlineItem]:
+    for module, each in plan.rollout.rollouts.items():
+        title = f"rollout of {module}{f', unfinished since deploy {each.since}' if each.since else ''}"
+        yield OutlineItem(title, tuple(map(OutlineItem, stage_lines(each))))
+    for reason, why in _EXEMPTIONS.items():
+        if ids := sorted(id_ for id_, each in plan.rollout.exempt.items() if each is reason):
+            yield OutlineItem(f"applied at once, because {why}", (OutlineItem(join_with_and(ids)),))
 
 
 def _section(title: str, lines: Iterator[OutlineItem]) -> list[OutlineItem]:
@@ -334,7 +351,11 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "values": [
             {key: value for key, value in asdict(each).items() if key != "module"} for each in plan.values
         ],
-        "held": list(plan.held),
+        "held": sorted(
+            f"{name}@{node}" for name, each in plan.rollout.rollouts.items() for node in each.held
+        ),
+        "rollouts": [stages_json(*each) for each in plan.rollout.rollouts.items()],
+        "not-staged": dict(sorted(plan.rollout.exempt.items())),
     }
 
 

@@ -15,6 +15,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.report.hint import Hint
+from gitmesh.report.rollouts import RolloutProgress
 from gitmesh.report.service_facts import ServiceFacts
 from gitmesh.report.ssh_commands import Ssh, with_ssh
 from gitmesh.report.uses import Use
@@ -178,6 +179,7 @@ class MeshStatus(Struct, frozen=True):
     services: Mapping[str, ServiceFacts] = field(default_factory=dict)
     redundant_warnings: Collection[str] = ()
     """The entries of `unpublished` that a condition also reports. Only the JSON output lists them."""
+    rollouts: Sequence[RolloutProgress] = ()
 
     @property
     def warnings(self) -> list[str]:
@@ -339,6 +341,7 @@ def as_json(status: MeshStatus) -> Json:
             }
             for node in status.nodes
         ],
+        "rollouts": [each.as_json() for each in status.rollouts],
         "rotations": [
             {
                 "secret": each.secret,

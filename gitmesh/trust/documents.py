@@ -134,15 +134,31 @@ class Approval(Struct, frozen=True):
     shards: Mapping[Shard, Digest]
 
 
+class ModuleStages(Struct, frozen=True):
+    """A module's stages: their `labels`, the indexes of `samples`, and the index of the last released one.
+
+    `members` has a letter for each of the rollout's nodes, with `a` for the first stage. A number skips that
+    many unaffected nodes. Lists of names would exceed the size limit in a large mesh.
+    """
+
+    labels: tuple[str, ...]
+    samples: tuple[Number, ...]
+    members: str
+    current: Number
+
+
 class Rollout(Struct, frozen=True):
     """Module changes limited to the `first` nodes until they are healthy for `healthy` seconds (G16).
 
-    `modules` maps each module to the deploy that changed it. Other nodes keep their running version.
+    `modules` maps each module to the deploy that changed it. Other nodes keep their running version. Since
+    0.3.0, `stages` divides the nodes in `first` and `others` separately for each module.
     """
 
     first: tuple[Name, ...]
     healthy: Count
     modules: Mapping[Name, Count]
+    others: tuple[Name, ...] | None = None
+    stages: Mapping[Name, ModuleStages] | None = None
 
 
 class Deploy(Struct, frozen=True):
@@ -441,6 +457,12 @@ class Report(Struct, frozen=True):
         troubled = {each.assignment for each in self.waiting} | {each.subject for each in self.failed}
         troubled |= {each.assignment for each in self.stands or () if each.way is not RunState.DRIFTED}
         return self.paused is None and assignment in (self.runs or ()) and assignment not in troubled
+
+    def proves(self, module: str, since: int) -> bool:
+        """Return whether the module's change in deploy `since` has worked here for the rollout's period."""
+        return (
+            self.deploy_seq >= since and module in (self.proven or ()) and self.works(f"{module}@{self.node}")
+        )
 
     def purged(self, orphan: str) -> bool:
         """Return whether the report confirms that `orphan` was purged."""

@@ -91,7 +91,9 @@ class ProcessRuntime(FilesRuntime):
         return Health(HealthState.HEALTHY)
 
     def failed_jobs(self, filled):
-        codes = {name: self._run(job.container.command, job.container.env) for name, job in filled.jobs.items()}
+        codes = {
+            name: self._run(job.container.command, job.container.env) for name, job in filled.jobs.items()
+        }
         return {name: f"the job exited with status {code}" for name, code in codes.items() if code}
 
     def _run(self, command, env):

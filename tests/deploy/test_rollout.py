@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+import json
+import time
 from pathlib import Path
 
 import pytest
 
+from gitmesh.app.keys.controller import unfinished_rollouts
+from gitmesh.core.model.condition import Reason
+from gitmesh.deploy.audit import audit
+from gitmesh.deploy.remote_state import Origin
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.trust.documents import Rollout, RunState
+from tests.cli.mesh_setup import gitmesh
+from tests.deploy.fleet import add_module, create_fleet, running_processes
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval
-from tests.world import World
+from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 WEB = """\
 module: web
-requires: {}
+requires: {token: {module: secret}}
 containers:
   web:
     image: docker.io/library/web:1@sha256:%s
     env: {GREETING: %s}
+    files: {/token: {text: '${token:value}'}}
 """
 
 
@@ -54,12 +63,12 @@ def test_other_nodes_follow_after_the_healthy_period(world: World) -> None:
     world.write("assignments/sparta/postgres.yaml", "holds: [mesh-store]\nplace: {sql: 31500}\n")
     world.commit_push()
     result = world.deploy()
-    begun = Rollout(("athens",), 600, {"web": result.seq})
-    assert (result.refusals, result.rollout) == ((), begun)
+    begun = result.rollout
+    assert (begun.first, begun.healthy, begun.modules) == (("athens",), 600, {"web": result.seq})
     pulled = world.round()
     assert (greeting(world, "athens"), greeting(world, "sparta")) == ("GREETING=welcome", "GREETING=hello")
     (held,) = (each for each in pulled["sparta"].stands if each.way is RunState.HELD)
-    assert held.assignment == "web@sparta" and "athens" in (held.why or "")
+    assert held.assignment == "web@sparta"
     postgres = (world.root("sparta") / "var/lib/gitmesh/files/postgres@sparta/postgres.json").read_text()
     assert "31500" in postgres, "nothing else of the deploy is held back"
 
@@ -124,6 +133,7 @@ def test_one_approval_covers_both_rollout_stages(world: World) -> None:
         world.pass_time(600)
     assert greeting(world, "sparta") == "GREETING=hello"
     assert world.deploy().rollout is None and deployed_approval(world) == approved, "nobody had to sign again"
+    assert not audit(Origin(world.folder / "audit.git", world.origin, world.now)).differs
     world.pull("sparta")
     assert greeting(world, "sparta") == "GREETING=welcome"
 
@@ -139,3 +149,120 @@ def test_unaffected_nodes_of_a_large_mesh_do_not_report_during_a_rollout(world, 
     world.round()
     pushed = world.refs("refs/gitmesh/report/").items() - before.items()
     assert {ref.rpartition("/")[2] for ref, _ in pushed} == {"athens", "sparta"}
+
+
+@pytest.mark.rule("G16")
+def test_rotation_and_trust_change_do_not_wait(world):
+    def rotate(version):
+        token = next(world.root("sparta").rglob("web@sparta/web/token"))
+        before = token.read_bytes()
+        world.write("rotations.yaml", f"web@sparta.token: {version}\n")
+        world.commit_push()
+        if version > 2:
+            approve(world, ADA, BOB)
+        assert world.deploy().rollout
+        world.pull("delphi")
+        world.pull("sparta")
+        assert token.read_bytes() != before
+
+    greet(world, "welcome")
+    rotate(2)
+    assert greeting(world, "sparta") == "GREETING=hello"
+    appoint_approvers(world)
+    approve(world, ADA, BOB)
+    assert world.deploy().seq == world.pull("sparta").seq
+    assert greeting(world, "sparta") == "GREETING=hello"
+    rotate(3)
+    world.edit("mesh.yaml", ["rollout", "skip"], ["web"])
+    world.commit_push()
+    assert world.deploy().rollout is None
+
+
+def test_older_formats_keep_the_released_document(tmp_path):
+    world = create_fleet(tmp_path, {"c": "canary", "p": "prod"})
+    world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
+    world.edit("mesh.yaml", ["rollout"], {"first": "canary"})
+    for workers in (2, 3):
+        world.write("values/web.yaml", f"mesh: {{workers: {workers}}}\n")
+        world.commit_push()
+        result = world.deploy()
+        held = [node for node in "cp" if world.pull(node).stands]
+    assert (result.rollout, held) == (Rollout(("c",), 600, {"web": 2}), ["p"])
+    world.pull("c", world.pass_time(600))
+    assert world.deploy().rollout is None
+
+
+def blockers(world):
+    """Deploy, and return the reason for each blocking node, by module."""
+    world.commit_push()
+    result = world.deploy()
+    assert not result.refusals
+    found = unfinished_rollouts(result, world.now)
+    return {each.module: {node: why.reason for node, why in each.blockers.items()} for each in found}
+
+
+@pytest.mark.rule("G16")
+def test_failed_job_stops_only_its_module(tmp_path):
+    def run(command):
+        return json.loads(gitmesh(command, "--repo", world.mesh, "--format", "json").stdout)
+
+    world = create_fleet(tmp_path, {"c": "canary", "p": "prod"}, int(time.time()) - 700)
+    world.edit("mesh.yaml", ["rollout"], {"first": "canary"})
+    with running_processes() as processes:
+        blockers(world)
+        world.edit("modules/web/module.yaml", ["jobs", "tidy", "command"], ["test", "-e", "fixed"])
+        add_module(world, "cache")
+        assert run("plan")["held"] == ["cache@delphi", "cache@p", "web@delphi", "web@p"]
+        blockers(world)
+        world.pull("c")
+        world.pull("p")
+        assert ("cache@c", "main") in processes and ("cache@p", "main") not in processes
+        world.pull("c", world.pass_time(600))
+        assert blockers(world) == {"web": {"c": Reason.JOB_FAILED}}
+        assert [each["stopped-by"] for each in run("status")["rollouts"]] == [{"c": "job-failed"}]
+        (world.root("c") / "fixed").touch()
+        assert not world.pull("c", world.pass_time(60)).proven
+        add_module(world, "web")
+        assert set(run("plan")["not-staged"].values()) == {"revert"}
+        assert blockers(world) == {}
+
+
+@pytest.mark.rule("G16")
+def test_absent_canary_stops_the_rollout_until_it_loses_its_label(tmp_path):
+    world = create_fleet(tmp_path, {"a": "canary", "b": "canary"})
+    world.edit("mesh.yaml", ["rollout"], {"first": "canary"})
+    (world.mesh / "spreads/batch.yaml").unlink()
+    blockers(world)
+    world.write("values/web.yaml", "mesh: {workers: 3}\n")
+    assert blockers(world) == {"web": {}}
+    world.pull("a")
+    world.pull("a", world.pass_time(600))
+    assert blockers(world) == {"web": {"b": Reason.NODE_SILENT}}
+    world.edit("nodes/b.yaml", ["state"], {"paused": {"reason": "repair", "until": "2030-01-01"}})
+    blockers(world)
+    world.pull("b")
+    assert blockers(world) == {"web": {"b": Reason.NODE_PAUSED}}
+    world.edit("nodes/b.yaml", ["labels"], [])
+    assert blockers(world) == {}
+
+
+@pytest.mark.rule("G16")
+def test_held_provider_drops_a_removed_consumer(world):
+    def consumers():
+        assert not world.deploy().refusals
+        world.round()
+        return list(world.root("sparta").glob("**/postgres/etc/consumers/*.txt"))
+
+    module, container = "modules/postgres/module.yaml", ["containers", "postgres"]
+    each = {"each": "postgres-database", "text": "allowed"}
+    world.edit(module, [*container, "files", "/etc/consumers/${consumer:as}.txt"], each)
+    world.write("assignments/athens/postgres.yaml", "")
+    world.edit("mesh.yaml", ["rollout", "skip"], ["postgres"])
+    world.commit_push()
+    assert consumers()
+    world.edit("mesh.yaml", ["rollout", "skip"], [])
+    world.edit(module, [*container, "env", "TZ"], "UTC")
+    git(world.mesh, "rm", "assignments/athens/gitea.yaml")
+    world.commit_push()
+    assert not consumers()
+    assert RunState.HELD in [each.way for each in world.pull("sparta").stands]

@@ -20,6 +20,8 @@ from gitmesh.host.node.installation import (
     read_installation,
 )
 from gitmesh.repo.git.transport import PushRaceError
+from gitmesh.report.rollouts import RolloutProgress, rollout_progress
+from gitmesh.report.safe import safe
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, read_key
 
@@ -69,12 +71,22 @@ def load_controller(
     )
 
 
+def unfinished_rollouts(result: DeployResult, now: int) -> list[RolloutProgress]:
+    if result.deploy is None:
+        return []
+    # Unreadable reports must not make the nodes appear silent.
+    return list(
+        rollout_progress(result.deploy, result.assignments, result.reports, 0 if result.unheard else now)
+    )
+
+
 def run_deploy(controller: Controller, wait_seconds: float) -> DeployResult:
     """Deploy once the clock is set, and repeat for up to `wait_seconds` during a rollout.
 
     Return the last result, with the refs pushed by all attempts. Raises CommandError and RepoError.
     """
     deadline, pushed = time.monotonic() + wait_seconds, dict[str, None]()
+    shown = set[str]()
     while True:
         try:
             result = controller.deploy()
@@ -95,5 +107,9 @@ def run_deploy(controller: Controller, wait_seconds: float) -> DeployResult:
                 or time.monotonic() + _RETRY_SECONDS > deadline
             ):
                 return replace(result, pushed=tuple(pushed))
+            for each in unfinished_rollouts(result, controller.now):
+                if (line := safe(f"{each.module} {each.condition.message}")) not in shown:
+                    shown.add(line)
+                    warn(line)
         time.sleep(_RETRY_SECONDS)
         controller = replace(controller, now=int(time.time()), restored=False)

@@ -44,6 +44,7 @@ from gitmesh.report.report_summary import (
     with_neighbour_reports,
     with_provider_reports,
 )
+from gitmesh.report.rollouts import RolloutProgress, rollout_progress
 from gitmesh.report.rotations import rotation_condition, running_rotations
 from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
@@ -111,6 +112,16 @@ class PublishedMesh(Struct, frozen=True):
                 with suppress(VerificationError):  # reported under its node
                     index = read_vault_index(slice_, self.head, self.mail.get(f"sealed/{slice_.node}", {}))
             yield slice_, index
+
+    def reports(self, nodes: Collection[str]) -> dict[str, Report]:
+        """Return the verified reports of the unrevoked `nodes`."""
+        found = {}
+        for node in sorted(nodes):
+            slice_, blob = self.slice(node), self.mail.get(f"report/{node}", {}).get("report.json")
+            if blob and slice_ is not None and slice_.state is not NodeState.REVOKED:
+                with suppress(VerificationError):
+                    found[node] = verify_report(blob, slice_, self.head.trusted.root.mesh)[0]
+        return found
 
     def answers(self, node: str) -> dict[str, bytes]:
         """Return the unverified answer documents sent to `node`, by providing node."""
@@ -225,13 +236,8 @@ def _read_mailbox_files(cache: Path, commit: str) -> Files:
 
 def fetch_remarks(checkout: Checkout) -> list[str]:
     """Return the remarks in verified reports. Raises `CommandError`, `VerificationError` and `RepoError`."""
-    published, found = _fetch_verified(checkout, None, mail=True), list[str]()
-    for node in sorted(published.nodes()):
-        slice_, blob = published.slice(node), published.mail.get(f"report/{node}", {}).get("report.json")
-        if blob and slice_ is not None and slice_.state is not NodeState.REVOKED:
-            with suppress(VerificationError):
-                found += verify_report(blob, slice_, published.head.trusted.root.mesh)[0].remarks or ()
-    return found
+    published = _fetch_verified(checkout, None, mail=True)
+    return [remark for each in published.reports(published.nodes()).values() for remark in each.remarks or ()]
 
 
 def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
@@ -260,6 +266,11 @@ def status_of(published: PublishedMesh, credentials: Path | None) -> MeshStatus:
     if not any(each.alarm for each in nodes):
         warnings += lost_history_warnings(published.checkout.folder, mesh.branch, head.deploy, published.main)
     newest = max(newest_root(published.checkout.files).root, head.trusted.root, key=lambda root: root.version)
+    if mesh.rollout and mesh.rollout.skip:
+        skipped = join_with_and(mesh.rollout.skip)
+        warnings.append(
+            f"changes to {skipped} reach all nodes at once until you remove `rollout.skip` from mesh.yaml"
+        )
     exposed = []
     vault = published.slice(head.trusted.root.roles.vault.node)
     if revoked or (vault and any(each.cut_off for each in vault.secrets.values())):
@@ -284,6 +295,7 @@ def status_of(published: PublishedMesh, credentials: Path | None) -> MeshStatus:
         nodes=nodes,
         expiries=expiries,
         rotations=rotations,
+        rollouts=_rollouts(published),
         now=now,
         unpublished=warnings,
         redundant_warnings=redundant,
@@ -381,6 +393,12 @@ def _rotations(
         for each in running_rotations(indexes, roles, nodes, published.now)
         for of, _, name in [each.secret.partition(".")]
     )
+
+
+def _rollouts(published: PublishedMesh) -> list[RolloutProgress]:
+    deploy = published.head.deploy
+    reports = published.reports(deploy.rollout.first if deploy.rollout else ())
+    return list(rollout_progress(deploy, published.record.assignments, reports, published.now))
 
 
 def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:

@@ -62,7 +62,6 @@ def collect_snapshot(
                 changes=origin.with_cache_repair(history.fetch_changes),
                 resolution=history.current_resolution(),
                 active=[each for each in sorted(published.nodes()) if published.is_active(each)],
-                rollout=published.head.deploy.rollout,
             )
 
 

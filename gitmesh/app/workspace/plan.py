@@ -93,4 +93,9 @@ def plan_checkout(
     }:
         after = new.with_files(kept).resolve()[0]
     new_warnings = sort_refusals([each for each in warnings if (each.subject, each.message) not in known])
-    return PlannedChange(old, new, plan_mesh(before, after), new_warnings)
+    published = None
+    if new.mesh.rollout and old.commit == approved_commit(new.folder, new.mesh.branch):
+        from gitmesh.deploy.snapshots import read_fetched  # lazy: only rollouts need the history
+
+        published = read_fetched(new.folder, new.mesh.branch)
+    return PlannedChange(old, new, plan_mesh(before, after, published), new_warnings)

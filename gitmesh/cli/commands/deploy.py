@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+import time
 from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
 from gitmesh.app.errors import CommandError
-from gitmesh.app.keys.controller import load_controller, run_deploy
+from gitmesh.app.keys.controller import load_controller, run_deploy, unfinished_rollouts
 from gitmesh.app.log import warn
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option, verbose_option
@@ -26,6 +27,7 @@ from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.report.safe import safe
+from gitmesh.report.stages import stage_lines
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 from gitmesh.trust.documents import node_ref
 
@@ -82,8 +84,9 @@ def deploy(
     If operators approve changes, the command publishes the approval that they signed with `gitmesh approve`,
     or renews the current deployment. It exits with 3 if an approval cannot be published.
 
-    If mesh.yaml sets `rollout`, a changed module first goes to the nodes with the rollout label. Once it has
-    been healthy there for the configured time, the next deploy releases it to the other nodes.
+    If mesh.yaml sets `rollout`, a change to a service on several nodes reaches them in stages. Once it has
+    been healthy in one stage for the configured time, the next deploy releases the next stage. To bypass the
+    stages in an emergency, list the module under `rollout.skip`.
     """
     with report_errors_as(form):
         controller = load_controller(
@@ -96,6 +99,7 @@ def deploy(
             return
         with progress_line(log_long_run()) as on_progress:
             result = _deploy(replace(controller, on_progress=on_progress), 60 * (wait or 0))
+    rollouts = unfinished_rollouts(result, int(time.time()))
     if form == "json":
         document = {
             "v": 1,
@@ -105,9 +109,8 @@ def deploy(
             "not-enrolled": list(result.absent),
             "refused": [each.code.value for each in result.refusals],
             "held": None if result.held is None else result.held.message,
-            "rollout": {}
-            if result.rollout is None
-            else dict.fromkeys(result.rollout.modules, result.rollout.first),
+            "rollout": {each.module: each.rollout.reached for each in rollouts},
+            "rollouts": [each.as_json() for each in rollouts],
             "unheard": None if result.unheard is None else result.unheard.message,
         }
         click.echo(json.dumps(document))
@@ -117,12 +120,10 @@ def deploy(
         click.echo(_describe_result(result, verbose=verbose))
         for line in _operator_notices(result, controller.now):
             click.echo(line)
-        if result.rollout is not None:
-            first = ", ".join(result.rollout.first)
-            click.echo(f"  rolling out to {first} first: {', '.join(result.rollout.modules)}")
-            click.echo(
-                "  once the change has proved healthy there, the next deploy releases it to the other nodes"
-            )
+        for each in rollouts:
+            click.echo(safe(f"{each.module} {each.condition.message}"))
+            for line in (*stage_lines(each.rollout), *(f"try: {hint}" for hint in each.hints)):
+                click.echo(f"  {line}")
         many = len(result.absent) > MANY_NODES and not verbose
         for node in ["NODE"] if many else result.absent:
             who = f"{join_with_and(result.absent)} have" if many else f"{node} has"
@@ -131,7 +132,7 @@ def deploy(
         annotation = "::warning::" if "GITHUB_ACTIONS" in os.environ else "warning: "
         warn(
             f"{annotation}the rollout is unfinished, so the other nodes wait for the next deploy\n"
-            "  deploy again later, or set --wait (GITMESH_WAIT in CI) above `rollout.healthy`"
+            "  deploy again later, or set --wait (GITMESH_WAIT in CI) above `rollout.healthy` for all stages"
         )
     if result.refusals or (result.held is not None and result.held.refused):
         sys.exit(3)

@@ -82,6 +82,7 @@ class Reason(StrEnum):
     AWAITS_CERTIFICATE = "awaits-certificate"
     AWAITS_PROVIDER = "awaits-provider"
     AWAITS_VAULT = "awaits-vault"
+    ROLLOUT_STOPPED = "rollout-stopped"
     AWAITS_ROLLOUT = "awaits-rollout"
     AWAITS_PULL = "awaits-pull"
     AWAITS_DEPLOY = "awaits-deploy"

@@ -402,6 +402,11 @@ class Node(Struct, frozen=True):
     endpoint: str | None = None
     """The `HOST:PORT` to which WireGuard peers connect."""
 
+    @property
+    def is_member(self) -> bool:
+        """Return whether the node is enrolled and not revoked."""
+        return self.keys is not None and self.state != "revoked"
+
 
 class SourceDatabase(Struct, frozen=True):
     """A database to import from a container outside the mesh.
@@ -503,10 +508,11 @@ class Registry(Struct, frozen=True):
 
 
 class RolloutPolicy(Struct, frozen=True):
-    """A canary rollout: nodes labelled `first` must stay healthy for `healthy` before others change."""
+    """The stages' `labels` in order, the `healthy` period of each, and the modules that `skip` them."""
 
-    first: str
+    labels: tuple[str, ...]
     healthy: str
+    skip: tuple[str, ...] = ()
 
 
 class ForgeLocation(Struct, frozen=True, rename="kebab"):

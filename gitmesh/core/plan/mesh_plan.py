@@ -34,8 +34,10 @@ from gitmesh.core.plan.node_plan import (
     plan_node,
     renewal_step,
 )
-from gitmesh.core.plan.review import ValueChange, changed_values, held_by_rollout
+from gitmesh.core.plan.review import ValueChange, changed_values
+from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
+from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages
 from gitmesh.core.plan.transfer_plan import address_steps, transfer_steps
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution
@@ -62,7 +64,7 @@ class MeshPlan(Struct, frozen=True):
     - `moved`, `renamed`: new assignment IDs and node names, by their old ones.
     - `dropped`: recorded assignments that are removed.
     - `tentative`: new allocations, which may change if another commit merges first.
-    - `values`: old and new values. `held`: assignments that a rollout delays.
+    - `values`: old and new values. `rollout`: the stages in which nodes receive the changes.
     """
 
     nodes: Mapping[str, tuple[AssignmentPlan, ...]]
@@ -74,7 +76,7 @@ class MeshPlan(Struct, frozen=True):
     dropped: tuple[str, ...] = ()
     tentative: tuple[str, ...] = ()
     values: tuple[ValueChange, ...] = ()
-    held: tuple[str, ...] = ()
+    rollout: RolloutPlan = field(default_factory=RolloutPlan)
     renamed: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -83,8 +85,11 @@ class MeshPlan(Struct, frozen=True):
         return frozenset(each.assignment for planned in self.nodes.values() for each in planned)
 
 
-def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
-    """Return the plan for deploying `new` over `old`. Neither may have refusals."""
+def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None) -> MeshPlan:
+    """Return the plan for deploying `new` over `old`. Neither may have refusals.
+
+    `deployed` is the published form of `old`. Without it, reverts and unfinished rollouts are not recognised.
+    """
     old_part, new_part = _affected_parts(old, new)
     before_all, new_nodes = build_declarations(old_part), build_declarations(new_part)
     before, after = _requested_versions(old_part), _requested_versions(new_part)
@@ -127,6 +132,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     # A value that only a provider reads, such as a public name, changes nothing at the consumer.
     steps = (step for plans in nodes.values() for each in plans for step in each.steps)
     served = {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
+    deployed = deployed or Deployed(_snapshot(old, before_all))
     return MeshPlan(
         nodes=nodes,
         everywhere=(*host_changes(_hosts(before_all), _hosts(new_nodes)), *_remote_steps(old.mesh, new)),
@@ -153,7 +159,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         dropped=tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys())),
         tentative=tuple(_new_allocations(record, new.record)),
         values=tuple(changed_values(old, new, changed | served)),
-        held=held_by_rollout(old.mesh, new.mesh, changed),
+        rollout=plan_stages(new.mesh, deployed, _snapshot(new, new_nodes, deployed), nodes, 0),
         renamed=renamed,
     )
 
@@ -172,6 +178,23 @@ def _affected_parts(old: Resolution, new: Resolution) -> tuple[Resolution, Resol
     if before != after:  # a plan lists a changed peer under every node
         return old, new
     return select_nodes(old, nodes), select_nodes(new, nodes)
+
+
+def _snapshot(of: Resolution, declared: Mapping[str, Declaration], rest: Deployed | None = None) -> Snapshot:
+    """Return a snapshot of the `declared` nodes, in which all other nodes are as in `rest`."""
+
+    def assignments(node: str) -> Mapping[str, AssignmentSpec] | None:
+        if node not in of.mesh.nodes or not of.mesh.nodes[node].is_member:
+            return None
+        return (
+            declared[node].assignments
+            if node in declared
+            else rest.current.assignments(node)
+            if rest
+            else None
+        )
+
+    return Snapshot(assignments, lambda: of.record)
 
 
 def _remote_steps(old: Mesh, new: Resolution) -> Iterator[Step]:

@@ -1,4 +1,4 @@
-"""Plan details for reviewers: old and new values, and assignments that a rollout delays (G2, G16)."""
+"""Plan details for reviewers: old and new values (G2)."""
 
 from __future__ import annotations
 
@@ -12,8 +12,6 @@ from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import is_downgrade, major_of, repository
 from gitmesh.core.model.mesh import Container, Mesh, Module, Schema
-from gitmesh.core.model.rollout import first_nodes, next_rollout, nodes_by_module
-from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.resolver import Resolution
 
@@ -158,14 +156,3 @@ def _image_changes(module: str, subject: str, before: Container, after: Containe
             same_digest=same,
             downgrade=not same and is_downgrade(old, new),
         )
-
-
-def held_by_rollout(old: Mesh, new: Mesh, assignments: Collection[str]) -> tuple[str, ...]:
-    """Return the `assignments` that wait until their module's change is healthy on the first nodes."""
-    if new.rollout is None:
-        return ()
-    first = first_nodes(new, new.rollout.first)
-    changed = [name for name in changed_modules(old, new) if name in new.modules]
-    waits = next_rollout({}, changed, nodes_by_module(new.assignments), first, 0)
-    running = (each for id_, each in new.assignments.items() if id_ in assignments and id_ in old.assignments)
-    return tuple(sorted(each.id for each in running if each.module in waits and each.node not in first))

@@ -19,6 +19,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.backup and not can_read(draft.formats, V0_3):
         at = At("mesh.yaml", ("backup",))
         yield release_needed("mesh.yaml", "the mesh uses `backup`", at, mesh.gitmesh, V0_3)
+    if mesh.rollout and mesh.rollout.labels[1:] and not can_read(draft.formats, V0_3):
+        at = At("mesh.yaml", ("rollout", "then"))
+        yield release_needed("mesh.yaml", "the mesh uses `rollout.then`", at, mesh.gitmesh, V0_3)
     if can_read(draft.formats, V0_2):
         return
     if node := next((each for each in mesh.nodes.values() if each.wireguard), None):

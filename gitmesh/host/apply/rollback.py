@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
 from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import (
     AssignmentHealth,
     Health,
@@ -283,6 +284,8 @@ def _choose_versions(
         if new is not None and history is not None and new.digest in history.bad:
             chosen.no_rollback_reasons[id_] = _no_rollback_reason(previous, new, history, bundle)
         elif new is not None and (previous is None or previous.digest != new.digest):
+            if previous is None and _has_rotated_secret(new, was):
+                continue  # only the new version can receive the secret, and a rotation never waits
             chosen.held.append(id_)
         if previous is None or chosen.no_rollback_reasons.get(id_):
             assignments.pop(id_, None)
@@ -298,6 +301,12 @@ def _choose_versions(
         newest, assignments=assignments, untouched=frozenset(alone), awaiting_data=resting
     )
     return chosen
+
+
+def _has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
+    running = {part: mark for e in was.containers.values() for part, mark in {**e.frame, **e.content}.items()}
+    wanted = (item for e in new.containers.values() for item in {**e.marks.frame, **e.marks.content}.items())
+    return any(part.startswith(SECRET_PART) and running.get(part, mark) != mark for part, mark in wanted)
 
 
 def _fallback_bundle(
@@ -480,6 +489,8 @@ def _build_summary(
                     no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
                 )
             )
+        if id_ in chosen.held:  # a held version must still confirm rotated secrets
+            new = chosen.filled.assignments.get(id_)
         if watch.state is AssignmentHealth.STARTING:
             starting[id_] = watch.since
         elif watch.state is AssignmentHealth.WORKS and new is not None and new.digest == watch.digest:

@@ -100,5 +100,5 @@ def assignment_notes(
     }
     yield from (drifted[id_] for id_ in sorted(drifted))
     if rollout is not None:
-        why = f"until it is healthy on {', '.join(rollout.first)}"
+        why = "until the change is healthy in the earlier rollout stages"
         yield from (AssignmentNote(id_, RunState.HELD, why=why) for id_ in summary.held)

@@ -80,7 +80,10 @@ def registries_of(settings: Mapping[str, Json]) -> dict[str, Registry]:
 
 def rollout_of(settings: Mapping[str, Json]) -> RolloutPolicy | None:
     rollout = settings.get("rollout")
-    return None if rollout is None else RolloutPolicy(rollout["first"], rollout.get("healthy", "10m"))
+    if rollout is None:
+        return None
+    labels = (rollout["first"], *rollout.get("then", ()))
+    return RolloutPolicy(labels, rollout.get("healthy", "10m"), tuple(rollout.get("skip", ())))
 
 
 def forge_of(settings: Mapping[str, Json]) -> ForgeLocation | None:
@@ -282,17 +285,23 @@ def _check_backup(backup: BackupSettings, contents: CommitContents) -> Iterator[
 
 
 def _check_rollout(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
-    """Yield a refusal if no node has the label `rollout.first`, unless a node file is already refused."""
+    """Yield refusals for unknown labels and modules, unless a file that may define them is refused."""
     rollout = rollout_of(settings)
-    labels = sorted({label for node in contents.nodes.values() for label in node.labels})
-    silent = any(each.startswith("nodes/") for each in contents.broken)
-    if rollout is None or rollout.first in labels or silent:
+    if rollout is None or contents.broken:
         return
-    yield _mesh_refusal(
-        f"no node has the label `{rollout.first}`, so a rollout has no node to start with",
-        At(FILE, ("rollout", "first"), value=True),
-        suggest(rollout.first, labels, "label")
-        if labels
-        else "set `labels` on the nodes that should receive changes first",
-        code=Code.KEY_UNKNOWN,
-    )
+    labels = sorted({label for node in contents.nodes.values() for label in node.labels})
+    for index, label in enumerate(rollout.labels):
+        if label not in labels:
+            yield _mesh_refusal(
+                f"no node has the label `{label}`, so stage {index + 1} of a rollout would be empty",
+                At(FILE, ("rollout", "then", index - 1) if index else ("rollout", "first"), value=True),
+                suggest(label, labels, "label") if labels else "set `labels` on the nodes of this stage",
+                code=Code.KEY_UNKNOWN,
+            )
+    for index, name in enumerate(rollout.skip):
+        if name not in contents.modules:
+            at, fix = (
+                At(FILE, ("rollout", "skip", index), value=True),
+                suggest(name, contents.modules, "module"),
+            )
+            yield _mesh_refusal(f"unknown module `{name}`", at, fix, code=Code.KEY_UNKNOWN)

@@ -11,7 +11,6 @@ from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.git.log import Commit
 from gitmesh.report.overview import Overview
-from gitmesh.trust.documents import Rollout
 
 
 class DeployedChange(Struct, frozen=True, kw_only=True):
@@ -42,4 +41,3 @@ class MeshSnapshot(Struct, frozen=True, kw_only=True):
     """None if the deployed commit is no longer on main."""
     active: Sequence[str]
     """The nodes that could take over another node's services."""
-    rollout: Rollout | None

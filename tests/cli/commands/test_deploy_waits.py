@@ -27,8 +27,9 @@ containers:
   web: {{image: 'docker.io/library/web:1@sha256:{digest}', env: {{GREETING: {greeting}}}}}
 """
 HELD = """\
-  rolling out to athens first: web
-  once the change has proved healthy there, the next deploy releases it to the other nodes
+web is rolling out at stage 1 of 2, and must be healthy for 1 s on athens
+  stage 1, early (current): 1 node, athens
+  stage 2, the remaining nodes (held): 1 node, sparta
 """
 
 
@@ -85,7 +86,7 @@ def test_wait_reports_all_published_stages(world: World, monkeypatch: pytest.Mon
 
     with_clock(monkeypatch, work)
     code, said = deploy(world, "--wait", "5", "--format", "json")
-    found = json.loads(said)
+    found = json.loads(said.splitlines()[-1])
     assert (code, found["deploy"], found["rollout"], len(waits)) == (0, 3, {}, 2)
     assert {"refs/gitmesh/node/sparta", "refs/gitmesh/fresh"} <= set(found["pushed"])
 
@@ -107,7 +108,7 @@ def test_unreadable_reports_end_the_wait(world: World, monkeypatch: pytest.Monke
     with_clock(monkeypatch, waits.append)
     code, said = deploy(world, "--wait", "20")
     assert (code, len(waits)) == (1, 1), "it had to look once"
-    assert said.startswith(f"deploy 2: published for athens, delphi, sparta\n{HELD}")
+    assert f"deploy 2: published for athens, delphi, sparta\n{HELD}" in said
     why = f"error: the next step needs the node reports, which cannot be read: file://{world.folder}"
     assert why in said and "\n  try: git ls-remote file://" in said
 

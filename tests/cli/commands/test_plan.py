@@ -415,11 +415,15 @@ def test_lists_assignments_held_by_rollout(two: Path) -> None:
     rollout = "rollout: {first: linux, healthy: 10m}\n"
     commit(
         write_mesh(
-            two, {}, mesh=FILES["mesh.yaml"] + rollout, nodes__sparta=FILES["nodes/sparta.yaml"] + keys
+            two,
+            {},
+            mesh=FILES["mesh.yaml"] + rollout,
+            nodes__sparta=FILES["nodes/sparta.yaml"] + keys,
+            nodes__athens=FILES["nodes/athens.yaml"] + keys.replace("A", "I").replace("E", "M"),
         )
     )
     write_mesh(two, {}, assignments__athens__gitea="values: {web.name: code.example.org}\n")
-    assert plan_json(two)["held"] == [], "a value is no change of the module"
+    assert plan_json(two)["held"] == [], "a change to one node is not staged"
     write_mesh(two, {GITEA: FILES[GITEA].replace("1.24.6", "1.24.7")})
     assert plan_json(two)["held"] == ["gitea@athens"]
 

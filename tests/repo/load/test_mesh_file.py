@@ -26,7 +26,7 @@ def test_all_mesh_settings_load() -> None:
         "docker.io": Registry("mirror.example.org", "hub"),
         "ghcr.io": Registry(),
     }
-    assert mesh.rollout == RolloutPolicy("big", "10m")
+    assert mesh.rollout == RolloutPolicy(("big",), "10m")
     assert mesh.notify == {"team": "https://ntfy.example.org/x"} and mesh.gitmesh == "1.4.0"
     assert mesh.branch == "live"
     mesh, _ = _load(mesh=MESH + "notify: /etc/gitmesh/ops\n")

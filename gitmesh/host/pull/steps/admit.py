@@ -20,6 +20,7 @@ from gitmesh.host.fill.result import FilledDeclaration, WithheldValue
 from gitmesh.host.node.policy import POLICY_FILE
 from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.node_rollout import with_current_consumers
 from gitmesh.host.pull.steps.fill import FillResult
 
 
@@ -67,5 +68,5 @@ def earlier_bundles(node: LocalNode, bundle: OpenedBundle) -> EarlierBundles:
         node.state,
         bundle.verified.trusted,
         node.name,
-        lambda each: fill_allowed(node, replace(bundle, declaration=each)),
+        lambda each: fill_allowed(node, replace(bundle, declaration=with_current_consumers(each, bundle))),
     )

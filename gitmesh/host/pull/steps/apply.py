@@ -16,7 +16,7 @@ from gitmesh.host.node.memory import secrets_on_disk_warnings
 from gitmesh.host.node.pause import paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.node_rollout import held_assignments
+from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.pull.surroundings import reaches_providers
@@ -44,20 +44,27 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
         id_: f"paused on its node until {format_utc(each.until)}: {each.reason}"
         for id_, each in paused_assignments(node.root, node.now).items()
     }
+    rollout = bundle.verified.deploy.rollout
+    held = held_assignments(rollout, bundle.declaration)
+    # The older formats cannot distinguish a new service from a new node, which must start its services.
+    unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
     summary = apply_or_roll_back(
         node.root,
         runtime,
-        _preserve_renamed(node, bundle.declaration, admitted.declaration),
+        _preserve_renamed(node, bundle.declaration, without_assignments(admitted.declaration, unstarted)),
         earlier_bundles(node, bundle).assignment,
         now=node.now,
         bundle=node.state.accepted_name(),
-        on_hold=held_assignments(bundle.verified.deploy.rollout, bundle.declaration),
+        on_hold=held,
         paused=paused,
         clock=clock,
         reaches_providers=lambda spec: (
             not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
         ),
     )
+    if rollout is not None:
+        restart_healthy_periods(node.state, rollout, summary, node.now)
+        summary = replace(summary, held=(*summary.held, *sorted(unstarted)))
     remarks += [
         *summary.remarks,
         *secrets_on_disk_warnings(node.installed.root, node.installed.root / SECRETS),

@@ -1,0 +1,132 @@
+"""Divide the nodes that a change affects into rollout stages (G16). `plan` and `deploy` share this."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.rollout import ModuleRollout, Stage
+from gitmesh.core.plan.service_changes import Change, Snapshot, change_between, find_reverts, is_relocated
+
+_MAX_SAMPLE_NODES = 3
+
+
+class Exemption(StrEnum):
+    """Why a change reaches several nodes at once."""
+
+    REVERT = "revert"
+    RELOCATED = "relocated"
+    SKIPPED = "skipped"
+    OLD_FORMATS = "old-formats"
+
+
+class Deployed(Struct, frozen=True):
+    """The `current` deployment with its `rollouts`. `history` returns the earlier ones, oldest first."""
+
+    current: Snapshot
+    rollouts: Mapping[str, ModuleRollout] = {}
+    history: Callable[[], Sequence[Snapshot]] = tuple
+
+
+class RolloutPlan(Struct, frozen=True):
+    """The unfinished `rollouts` by module, and the assignments that are `exempt` from the stages."""
+
+    rollouts: dict[str, ModuleRollout] = {}
+    exempt: dict[str, Exemption] = {}
+
+
+def has_stages(record_formats: str | None) -> bool:
+    """Return whether the formats can express more than two stages, and can hold back a new service."""
+    return can_read(record_formats or FIRST_RELEASE, V0_3)
+
+
+def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[str], seq: int) -> RolloutPlan:
+    """Plan the rollouts of deploy `seq`, which changes the declarations of at most `nodes`."""
+    plan, edited = RolloutPlan(), dict[str, set[str]]()
+    if mesh.rollout is None:
+        return plan
+    for id_ in _edited_assignments(deployed.current, new, nodes):
+        edited.setdefault(module_of(id_), set()).add(id_)
+    for module in sorted({*edited, *deployed.rollouts}):
+        ongoing = deployed.rollouts.get(module, ModuleRollout(()))
+        ids = {*edited.get(module, ()), *(f"{module}@{node}" for node in ongoing.reached + ongoing.held)}
+        ids = set(filter(new.spec, ids))
+        if len(ids) < 2:
+            continue
+        if module in mesh.rollout.skip:
+            plan.exempt.update(dict.fromkeys(ids, Exemption.SKIPPED))
+            continue
+        changes, exempt = _classify_changes(module, ids, deployed, new)
+        plan.exempt.update(exempt)
+        stages = tuple(_group_by_label(mesh, mesh.rollout.labels, changes))
+        if len(stages) > 2 and not has_stages(new.record().formats):
+            stages = (stages[0], Stage("", tuple(sorted(ModuleRollout(stages).held))))
+        if changes.keys() & edited.get(module, ()):
+            ongoing = ModuleRollout((), since=seq)  # no stage has tested this version
+        passed = {node for stage in ongoing.stages[: ongoing.current] for node in stage.nodes}
+        untested = [index for index, stage in enumerate(stages[:-1]) if not passed.issuperset(stage.nodes)]
+        if untested:
+            plan.rollouts[module] = ModuleRollout(stages, untested[0], ongoing.since)
+    return plan
+
+
+def _edited_assignments(old: Snapshot, new: Snapshot, nodes: Iterable[str]) -> Iterator[str]:
+    """Yield new and changed assignments, except on new nodes, which have nothing to keep running."""
+    for node in nodes:
+        if (before := old.assignments(node)) is not None:
+            for id_, spec in (new.assignments(node) or {}).items():
+                if before.get(id_) != spec and old.settings(id_) != new.settings(id_):
+                    yield id_
+
+
+def _classify_changes(
+    module: str, ids: Iterable[str], deployed: Deployed, new: Snapshot
+) -> tuple[dict[str, Change], dict[str, Exemption]]:
+    """Return the changes to stage, relative to the module's last complete release, and the exemptions."""
+    released = [each for each in (*deployed.history(), deployed.current) if module not in each.rolling]
+    changes, exempt = {}, {}
+    for id_ in ids:
+        change = change_between(released[-1].settings(id_) if released else {}, new.settings(id_))
+        if not change:
+            exempt[id_] = Exemption.REVERT
+        elif is_relocated(id_, deployed.current, new):
+            exempt[id_] = Exemption.RELOCATED
+        elif deployed.current.spec(id_) is None and not has_stages(new.record().formats):
+            exempt[id_] = Exemption.OLD_FORMATS
+        else:
+            changes[id_] = change
+    exempt |= dict.fromkeys(find_reverts(changes, released) if changes else (), Exemption.REVERT)
+    return {id_: change for id_, change in changes.items() if id_ not in exempt}, exempt
+
+
+def _group_by_label(mesh: Mesh, labels: Sequence[str], changes: Mapping[str, Change]) -> Iterator[Stage]:
+    """Yield the non-empty stages. A node belongs to the first of `labels` that it has."""
+    groups: dict[str, dict[str, Change]] = {label: {} for label in (*labels, "")}
+    for id_ in sorted(changes):
+        node = mesh.nodes[node_of(id_)]
+        groups[next((each for each in labels if each in node.labels), "")][node.name] = changes[id_]
+    tested: set[tuple[str | None, ...]] = set()
+    for label, group in groups.items():
+        traits = {
+            node: [trait for key, (_, new) in change.items() for trait in ((key,), (key, new))]
+            for node, change in group.items()
+        }
+        # A value that only one node receives, such as its address, needs no sample.
+        counts = Counter(trait for each in traits.values() for trait in each)
+        active = [node for node in group if mesh.nodes[node].state == "active"]
+        sample: list[str] = []
+        for trait, count in counts.most_common() if label != labels[0] else ():
+            if count > 1 and trait not in tested and len(sample) < _MAX_SAMPLE_NODES:
+                sample.append(next(node for node in (*active, *group) if trait in traits[node]))
+                tested.update(traits[sample[-1]])
+        tested.update(counts)
+        if sample:
+            yield Stage(label, tuple(sorted(sample)), is_sample=True)
+        if rest := tuple(node for node in group if node not in sample):
+            yield Stage(label, rest)

@@ -1,0 +1,107 @@
+"""Derive from node reports what a rollout awaits, why it stopped, and the fix. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec import Struct
+
+from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.rollout import ModuleRollout
+from gitmesh.report.hint import Hint
+from gitmesh.report.stages import stages_json
+from gitmesh.report.wording import join_with_and
+from gitmesh.trust.documents import Deploy, Report, RunState
+from gitmesh.trust.rollout_state import decode_rollouts
+
+ROLLOUT_REASONS = (Reason.ROLLOUT_STOPPED, Reason.AWAITS_ROLLOUT)
+_PULL_SECONDS = 240
+"""The time within which a working node accepts a deployment and reports it."""
+
+
+class RolloutProgress(Struct, frozen=True):
+    """A module's rollout. Of the `awaited` nodes, the `blockers` will not prove it without an operator."""
+
+    module: str
+    rollout: ModuleRollout
+    healthy: int
+    awaited: tuple[str, ...]
+    blockers: Mapping[str, Condition]
+
+    @property
+    def condition(self) -> Condition:
+        stage = f"stage {self.rollout.current + 1} of {len(self.rollout.stages)}"
+        if self.blockers:
+            first, *more = self.blockers.values()
+            others = f" (also blocked by {join_with_and(list(self.blockers)[1:])})" if more else ""
+            message = f"has stopped rolling out at {stage}, because {first.subject} {first.message}{others}"
+            return Condition(self.module, Reason.ROLLOUT_STOPPED, message, Severity.FAILED)
+        period = f"{self.healthy} s" if self.healthy % 60 else f"{self.healthy // 60} min"
+        message = (
+            f"is rolling out at {stage}, and must be healthy for {period} on {join_with_and(self.awaited)}"
+        )
+        if not self.awaited:
+            message = f"has passed rollout {stage}; the controller's next deploy releases the next stage"
+        return Condition(self.module, Reason.AWAITS_ROLLOUT, message)
+
+    @property
+    def hints(self) -> list[Hint]:
+        """Return the fixes for the first blocker."""
+        if not self.blockers:
+            return []
+        node, blocker = next(iter(self.blockers.items()))
+        stage = next(each for each in self.rollout.stages if node in each.nodes)
+        bypass = "pause it to choose another sample" if stage.is_sample else "remove its rollout label"
+        if blocker.reason is Reason.NODE_PAUSED:
+            return [Hint(f"gitmesh node resume {node}", remark=f"or remove the rollout label of {node}")]
+        if blocker.reason is Reason.NODE_SILENT:
+            return [Hint("gitmesh doctor", node, remark=f"if {node} stays down, {bypass}")]
+        return [
+            Hint(f"gitmesh logs {blocker.subject}"),
+            Hint(
+                "git revert COMMIT && git push", remark="a revert applies at once; a fix restarts at stage 1"
+            ),
+        ]
+
+    def as_json(self) -> Json:
+        return stages_json(self.module, self.rollout) | {
+            "waits-on": list(self.awaited),
+            "stopped-by": {node: each.reason.value for node, each in self.blockers.items()},
+        }
+
+
+def rollout_progress(
+    deploy: Deploy, assignments: Iterable[str], reports: Mapping[str, Report], now: int
+) -> Iterator[RolloutProgress]:
+    """Yield the progress of each of the deploy's rollouts, from the verified `reports` by node."""
+    if deploy.rollout is None:
+        return
+    for module, each in decode_rollouts(deploy.rollout, assignments).items():
+        awaited = tuple(
+            n for n in each.reached if n not in reports or not reports[n].proves(module, each.since)
+        )
+        found = {n: _find_blocker(f"{module}@{n}", reports.get(n), each, deploy, now) for n in awaited}
+        blockers = {node: blocker for node, blocker in found.items() if blocker}
+        yield RolloutProgress(module, each, deploy.rollout.healthy, awaited, blockers)
+
+
+def _find_blocker(
+    id_: str, report: Report | None, rollout: ModuleRollout, deploy: Deploy, now: int
+) -> Condition | None:
+    node = id_.partition("@")[2]
+    silent = Condition(node, Reason.NODE_SILENT, "is not reporting")
+    if report and now - report.issued > SILENT_AFTER_SECONDS:
+        return silent
+    if report and report.paused and report.deploy_seq == deploy.seq:
+        return Condition(node, Reason.NODE_PAUSED, "is paused")
+    if (
+        report is None
+        or report.deploy_seq < rollout.since
+        or any((each.assignment, each.way) == (id_, RunState.HELD) for each in report.stands or ())
+    ):
+        return silent if now - deploy.issued > _PULL_SECONDS else None
+    problems = [each for each in report.conditions or () if each.severity is not Severity.WAITING]
+    problems += [Condition(e.subject, Reason.APPLY_FAILED, f"has failed: {e.message}") for e in report.failed]
+    return next((e for e in problems if e.subject == id_ and e.reason not in BACKUP_REASONS), None)

@@ -1,0 +1,24 @@
+"""Format the stages of a rollout for `plan`, `deploy` and `status`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.rollout import ModuleRollout
+from gitmesh.report.wording import join_with_and, pluralize
+
+
+def stage_lines(rollout: ModuleRollout) -> Iterator[str]:
+    """Yield a line such as `stage 2, early (held): 2 nodes, a and b` for each stage."""
+    for index, stage in enumerate(rollout.stages):
+        name = f"{'sample of ' if stage.is_sample else ''}{stage.label or 'the remaining nodes'}"
+        state = "passed" if index < rollout.current else "current" if index == rollout.current else "held"
+        why = "; no earlier stage tests this change" if stage.is_sample else ""
+        count = pluralize(len(stage.nodes), "node")
+        yield f"stage {index + 1}, {name} ({state}): {count}, {join_with_and(stage.nodes)}{why}"
+
+
+def stages_json(module: str, rollout: ModuleRollout) -> dict[str, Json]:
+    stages = [{"label": e.label, "sample": e.is_sample, "nodes": list(e.nodes)} for e in rollout.stages]
+    return {"module": module, "stage": rollout.current + 1, "stages": stages}

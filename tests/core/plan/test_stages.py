@@ -1,0 +1,112 @@
+"""Which changes are staged, and in which order their nodes receive them (G16)."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.model import codec, size_limits
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.model.mesh import Node, RolloutPolicy
+from gitmesh.core.model.record import EMPTY, AssignmentRecord
+from gitmesh.core.model.refusal import At
+from gitmesh.core.model.rollout import ModuleRollout, Stage
+from gitmesh.core.plan.service_changes import Snapshot
+from gitmesh.core.plan.stages import Deployed, Exemption, plan_stages
+from gitmesh.trust import canonical
+from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
+
+pytestmark = pytest.mark.rule("G16")
+
+LABELS = {"a": ("early", "canary"), "b": ("early",), "c": ("early",), "x": (), "y": (), "z": ()}
+ALL = ["a", "bc", "xyz"]
+
+
+def version(values, *, rolling=False, module="web", provider="db@a", formats="0.3.0", **by_node):
+    """Return a deployment with one variable per character of `values`. "" is unassigned, None unenrolled."""
+
+    def assignments(node):
+        text = by_node.get(node, values)
+        container = ContainerSpec("image", env={f"V{at}": each for at, each in enumerate(text or "")})
+        spec = AssignmentSpec(node, containers={"main": container})
+        return None if text is None else {f"{module}@{node}": spec} if text else {}
+
+    entries = {f"{module}@{node}": AssignmentRecord(node, providers={"db": provider}) for node in LABELS}
+    return Snapshot(
+        assignments, lambda: replace(EMPTY, assignments=entries, formats=formats), ["web"] * rolling
+    )
+
+
+def plan(*versions, ongoing=None, paused=""):
+    nodes = {
+        name: Node(name, At(name), "", labels=labels, state="paused" if name in paused else "active")
+        for name, labels in LABELS.items()
+    }
+    mesh = SimpleNamespace(nodes=nodes, rollout=RolloutPolicy(("canary", "early"), "10m"))
+    *history, current, new = (version(each) if isinstance(each, str) else each for each in versions)
+    deployed = Deployed(current, {"web": ongoing} if ongoing else {}, lambda: history)
+    return plan_stages(mesh, deployed, new, LABELS, 9)
+
+
+def stages(planned):
+    return ["".join(stage.nodes) for each in planned.rollouts.values() for stage in each.stages]
+
+
+CASES = {
+    "edit": (["1", "2"], ALL),
+    "new-module": (["", "1"], ALL),
+    "removal": (["1", ""], []),
+    "one-node": (["1", version("1", y="2")], []),
+    "no-canary": (["1", version("2", a="1")], ["b", "c", "xyz"]),
+    "value-that-earlier-stages-lack": (["1", version("2", y="3", z="3")], ["a", "bc", "y", "xz"]),
+    "values-per-node": (["1", version("2", x="3", y="4", z="5")], ALL),
+    "new-nodes": ([version("1", x=None, y=None), "1"], []),
+    "renamed-module": (["1", version("1", module="site")], []),
+    "moved-provider": (["1", version("2", provider="db@b")], []),
+    "older-formats": (["1", version("2", formats=None)], ["a", "bcxyz"]),
+    "revert": (["1", "2", "1"], []),
+    "revert-of-held-change": (["1", version("2", rolling=True), "1"], []),
+    "revert-of-two": (["11", "21", "22", "11"], []),
+    "revert-of-older-commit": (["11", "21", "22", "12"], []),
+    "revert-of-removal": (["", "1", "", "1"], []),
+    "revert-on-newer-node": ([version("1", a=None, y=None), "2", "1"], []),
+    "partial-revert": (["11", "22", "12"], ALL),
+    "revert-with-edit": (["11", "21", "13"], ALL),
+    "reapplied": (["1", "2", "1", "2"], ALL),
+    "reapplied-after-stop": (["1", version("2", rolling=True), "1", "2"], ALL),
+    "back-to-stopped-change": (["1", version("2", rolling=True), version("3", rolling=True), "2"], ALL),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_stages(case):
+    versions, expected = CASES[case]
+    assert stages(plan(*versions)) == expected
+
+
+def test_paused_node_is_not_sampled():
+    assert stages(plan("1", version("2", a="1"), paused="b")) == ["c", "b", "xyz"]
+
+
+def test_older_formats_report_that_a_new_service_is_not_staged():
+    assert set(plan("", version("1", formats=None)).exempt.values()) == {Exemption.OLD_FORMATS}
+
+
+def test_only_a_new_version_restarts_a_rollout():
+    ongoing = replace(plan("1", "2").rollouts["web"], current=1, since=4)
+    for new, expected in (("2", (1, 4)), (version("2", b=None), (1, 4)), ("3", (0, 9))):
+        found = plan("1", version("2", rolling=True), new, ongoing=ongoing).rollouts["web"]
+        assert (found.current, found.since) == expected
+
+
+def test_ten_thousand_assignments_round_trip_within_the_size_limit():
+    rollouts = {}
+    for module in range(30):
+        nodes = tuple(f"node-{number:04}" for number in range(module % 3, 1000, 3))
+        parts = (Stage("canary", nodes[:5]), Stage("", nodes[5:6], is_sample=True), Stage("", nodes[6:]))
+        rollouts[f"module-{module}"] = ModuleRollout(parts, module % 2, 7)
+    encoded = encode_rollouts(rollouts, 600, staged=True)
+    assert decode_rollouts(encoded, ()) == rollouts
+    assert len(canonical.encode(codec.encode(encoded))) * 4 // 3 < size_limits.HEAD
