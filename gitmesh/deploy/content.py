@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from msgspec import json
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.network import build_network
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.format_versions import V0_3, can_read
-from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
@@ -34,21 +36,39 @@ def build_deploy_files(resolution: Resolution, files: Mapping[str, bytes]) -> di
 
     `files` are main's files. Handed files that a slice references are copied from them unchanged.
     """
+    return with_shared_files(resolution, files, build_node_files(resolution, {}))
+
+
+def build_node_files(resolution: Resolution, kept: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return the declarations and slices of a resolution's nodes. Their indexes also list `kept` parts."""
+    parts: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    for path, blob in kept.items():
+        match path.removesuffix(".json").split("/"):
+            case [_, node, document, consumer] if node in resolution.mesh.nodes:
+                parts[node, document][consumer] = canonical.digest(blob)
     declarations, formats = build_declarations(resolution), resolution.formats
-    found = {NETWORK_PATH: network_blob(build_network(resolution.mesh))} if can_read(formats, V0_3) else {}
+    found: dict[str, bytes] = {}
     for name, declaration in declarations.items():
-        found |= _in_node_folder(name, declaration_files(declaration, formats))
+        found |= _in_node_folder(name, declaration_files(declaration, formats, parts[name, DECLARATION.name]))
     declared = {name: found[f"nodes/{name}/declaration.json"] for name in declarations}
-    by_node = build_slices(resolution, declarations, declared)
-    for name, slice_ in by_node.items():
-        found |= _in_node_folder(name, slice_files(slice_, formats))
-    slice_blobs = {name: found[f"nodes/{name}/slice.json"] for name in by_node}
-    shards = build_shards(slice_blobs, found.get(NETWORK_PATH))
+    for name, slice_ in build_slices(resolution, declarations, declared).items():
+        found |= _in_node_folder(name, slice_files(slice_, formats, parts[name, SLICE.name]))
+    return found
+
+
+def with_shared_files(
+    resolution: Resolution, files: Mapping[str, bytes], node_files: Mapping[str, bytes]
+) -> dict[str, bytes]:
+    """Return all `node_files` plus the network, the shards, the record and main's referenced handed files."""
+    mesh, found = resolution.mesh, dict(node_files)
+    if can_read(resolution.formats, V0_3):
+        found[NETWORK_PATH] = network_blob(build_network(mesh))
+    slices = {name: found[f"nodes/{name}/slice.json"] for name, node in mesh.nodes.items() if node.keys}
+    shards = build_shards(slices, found.get(NETWORK_PATH))
     found |= {f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in shards.items()}
-    found |= {
-        path: files[path] for path in map(_handed_path, _handed_names(by_node.values())) if path in files
-    }
-    found[RECORD_PATH] = canonical.encode(to_json(resolution.record, resolution.mesh.id))
+    handed = map(_handed_path, _handed_names(node_files)) if mesh.handed else ()
+    found |= {path: files[path] for path in handed if path in files}
+    found[RECORD_PATH] = canonical.encode(to_json(resolution.record, mesh.id))
     return found
 
 
@@ -171,10 +191,14 @@ def _verify_handed_files(files: Mapping[str, bytes], slice_: Slice) -> Iterator[
         yield path, files[path]
 
 
-def _handed_names(node_slices: Iterable[Mapping[str, Json]]) -> set[str]:
-    """Return the names of the handed secrets that the slices reference."""
+def _handed_names(node_files: Mapping[str, bytes]) -> set[str]:
+    """Return the names of the handed secrets that the slices and their parts reference."""
     return {
-        secret["handed"] for each in node_slices for secret in each["secrets"].values() if "handed" in secret
+        secret["handed"]
+        for path, blob in node_files.items()
+        if path.split("/")[2].startswith(SLICE.name) and b'"handed"' in blob
+        for secret in json.decode(blob).get("secrets", {}).values()
+        if "handed" in secret
     }
 
 

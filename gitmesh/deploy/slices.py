@@ -26,7 +26,7 @@ def build_slices(
     """Return the slice of each enrolled node. `blobs` are the declarations' published bytes."""
     mesh = resolution.mesh
     holder = resolution.holders.get("mesh-vault")
-    vault = None if holder is None else mesh.assignments[holder].node
+    vault = None if holder is None else node_of(holder)
     recipients, left = _recipients_by_secret(declarations), _departures_by_node(resolution)
     grants: dict[str, dict[str, Json]] = {}
     for _, each in sorted(mesh.assignments.items()):

@@ -90,7 +90,7 @@ SLICE = Layout("slice", _slice_tables)
 def split_document(layout: Layout, value: Json, kept: Mapping[str, str] = NONE) -> dict[str, bytes]:
     """Return a document's index and parts by path. Raises `NotCanonicalError`.
 
-    `kept` has the digests of published parts whose entries `value` omits. Nested tables are moved out of
+    `kept` has the digests of published parts that `value` may lack in part. Nested tables are moved out of
     `value`, not copied.
     """
     index, parts = dict(value), dict[str, Json]()
@@ -105,7 +105,7 @@ def split_document(layout: Layout, value: Json, kept: Mapping[str, str] = NONE) 
             for key in table.path[:-1]:
                 target = target.setdefault(key, {})
             target[table.path[-1]] = list(entries.values()) if table.id_key else entries
-    blobs = {node: canonical.encode(part) for node, part in parts.items()}
+    blobs = {node: canonical.encode(part) for node, part in parts.items() if node not in kept}
     index[PARTS] = {**kept, **{node: canonical.digest(blob) for node, blob in blobs.items()}}
     files = {layout.part_path(node): blob for node, blob in blobs.items()}
     return {f"{layout.name}.json": canonical.encode(index), **files}

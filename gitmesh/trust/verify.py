@@ -396,6 +396,11 @@ def open_record(approval: Approval, blob: bytes | None) -> Record:
     """
     if blob is None or canonical.digest(blob) != approval.record_sha256:
         raise VerificationError(VerificationReason.DIGEST, "record.json does not match the approved digest")
+    return _decode_record(blob)
+
+
+@lru_cache(maxsize=1)  # most steps of a deploy read the record
+def _decode_record(blob: bytes) -> Record:
     try:
         return from_json(canonical.decode(blob, size_limits.RECORD))
     except (canonical.NotCanonicalError, DecodeError) as error:

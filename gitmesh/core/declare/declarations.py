@@ -81,11 +81,11 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
     if not can_read(resolution.formats, V0_2):
         network = replace(network, renamed={})
     clients = _consumers_by_provision(resolution)
+    revoked = _revoked_nodes(mesh)
     specs = {
-        id_: _build_assignment_spec(resolution, each, clients)
+        id_: _build_assignment_spec(resolution, each, clients, revoked)
         for id_, each in sorted(mesh.assignments.items())
     }
-    revoked = _revoked_nodes(mesh)
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
     for id_, spec in specs.items():
         stamps = _build_stamps(resolution, specs, id_)
@@ -231,7 +231,10 @@ def _consumers_by_provision(resolution: Resolution) -> dict[tuple[str, str], lis
 
 
 def _build_assignment_spec(
-    resolution: Resolution, assignment: Assignment, clients: Mapping[tuple[str, str], list[Binding]]
+    resolution: Resolution,
+    assignment: Assignment,
+    clients: Mapping[tuple[str, str], list[Binding]],
+    revoked: Collection[str],
 ) -> AssignmentSpec:
     mesh, module = resolution.mesh, configured_module(resolution.mesh, assignment)
     builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
@@ -259,7 +262,7 @@ def _build_assignment_spec(
             module,
             resolution.record,
             assignment.id,
-            _revoked_nodes(mesh) if can_read(resolution.formats, V0_2) else frozenset(),
+            revoked if can_read(resolution.formats, V0_2) else frozenset(),
         ),
         containers=containers,
         jobs=jobs,
