@@ -125,7 +125,9 @@ def _declaration_facts(declaration: Declaration) -> Iterator[Fact]:
     # The constraints on secrets and answers repeat their own nodes' slices and contracts.
     rest = replace(declaration, assignments={}, secrets={}, answers={})
     yield from _remaining_facts(encode(rest), declaration.node, ("node", "wireguard", "hosts", "renamed"))
-    yield from _network_facts(Network(declaration.hosts, declaration.renamed))
+    # Before 0.3.0, each declaration has a copy of the network. Equal entries are shown once.
+    peers = declaration.wireguard.peers if declaration.wireguard else {}
+    yield from _network_facts(Network(declaration.hosts, declaration.renamed, peers))
     if declaration.wireguard is not None:
         yield "ports", f"{declaration.node} WireGuard", f"{declaration.wireguard.port}/udp"
     yield from chain.from_iterable(

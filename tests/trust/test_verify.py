@@ -26,7 +26,7 @@ def test_valid_bundle_yields_approved_declaration() -> None:
 
 def test_bundle_round_trips_through_files() -> None:
     bundle = replace(World().bundle(), roots={2: b"two", 13: b"thirteen"})
-    assert Bundle.from_files(files_of(bundle)) == bundle
+    assert Bundle.from_files(files_of(bundle)) == replace(bundle, files=files_of(bundle))
     strange = {f"trust/{name}.root.json": b"" for name in ("0", "01", "x", "", "-1", "²", "1" * 12)}
     assert Bundle.from_files(strange).roots == {}
 

@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from gitmesh.core.model import size_limits
 from gitmesh.repo.git.run import environment, git_command_for
 
 
@@ -77,7 +78,7 @@ def remote_branch_files(folder: Path, branch: str) -> Mapping[str, bytes] | None
         folder, "rev-parse", "--verify", "--quiet", f"refs/remotes/origin/{branch}^{{commit}}"
     )
     own = state_folder(folder)
-    return None if commit is None or own is None else read_files(own.parent, commit)
+    return None if commit is None or own is None else read_files(own.parent, commit, size_limits.RECORD)
 
 
 def pushed_at(folder: Path, commit: str) -> int:
