@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 
 from msgspec import Struct
@@ -61,7 +62,7 @@ Files = Mapping[str, bytes]
 _MAIN = "refs/heads/main"
 
 
-class PublishedMesh(Struct, frozen=True):
+class PublishedMesh(Struct, frozen=True, dict=True):
     """The state of origin, as fetched from the clone `checkout` at the time `now`.
 
     `branch` holds the deploy branch's files, from which `head` and `record` are verified. `main` is a commit.
@@ -78,7 +79,14 @@ class PublishedMesh(Struct, frozen=True):
 
     def slice(self, node: str) -> Slice | None:
         """Return the node's approved slice, or None if the approval does not include the node."""
-        return approved_slice(self.branch, self.head.approval, node)
+        if node not in self._slices:
+            self._slices[node] = approved_slice(self.branch, self.head.approval, node)
+        return self._slices[node]
+
+    @cached_property
+    def _slices(self) -> dict[str, Slice | None]:
+        """The slices verified so far. A status needs each slice several times."""
+        return {}
 
     def is_active(self, node: str) -> bool:
         """Return whether the node is approved and neither revoked nor paused."""
