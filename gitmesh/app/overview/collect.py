@@ -15,6 +15,7 @@ from gitmesh.app.workspace.origin import open_origin
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.plan.stages import RolloutPlan
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.deploy.audit import input_record
 from gitmesh.deploy.history import PastDeploy, deploys_by_commit
@@ -133,7 +134,8 @@ class _HistoryReader:
             self.current = after
         if mesh.broken or before.mesh.broken or not before.complete or after.refusals:
             return None
-        return plan_mesh(before, after)
+        # Two commits cannot tell a revert from a new change, so the pages take stages from the deploy.
+        return replace(plan_mesh(before, after), rollout=RolloutPlan())
 
     def _mesh_at(self, commit: str) -> Mesh:
         if commit not in self.meshes:

@@ -68,6 +68,20 @@ def test_renewal_shares_the_page_of_its_commit(snapshot: MeshSnapshot) -> None:
     assert current.plan.changed == {"gitea@athens"} < first.plan.changed
 
 
+def test_deploy_page_shows_the_stages_of_a_stopped_rollout(world: World) -> None:
+    world.edit("nodes/athens.yaml", ["labels"], ["canary"])
+    world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
+    world.edit("mesh.yaml", ["rollout"], {"first": "canary", "healthy": "10m"})
+    world.write("assignments/sparta/gitea.yaml", "values: {web.name: code.example.org}\n")
+    for value in ("1", "2"):
+        world.edit("modules/gitea/module.yaml", ["containers", "gitea", "env", "LEVEL"], value)
+        world.commit_push()
+        assert not world.deploy().refusals
+    world.pass_time(3600)
+    stages = section(SiteRenderer(snapshot_of(world)).render("deploys/3.html"), "rollout-gitea")
+    assert re.search("canary.*stopped<.*athens.*pending<.*sparta", stages, re.DOTALL)
+
+
 def test_links_are_relative_and_resolve(files: dict[str, bytes]) -> None:
     links = {
         posixpath.normpath(posixpath.join(posixpath.dirname(name), link))
