@@ -23,6 +23,7 @@ from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import read_files, read_ref
 from gitmesh.repo.git.transport import DamagedRepoError, PushRaceError, RepoError, without_credentials
 from gitmesh.trust import canonical
+from gitmesh.trust.applied import is_applied
 from gitmesh.trust.counters import IMPLAUSIBLE_SEQ
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Approval
@@ -173,7 +174,8 @@ def with_replayed_record(origin: Origin, remote_state: RemoteState) -> RemoteSta
         record, since = premature or (record, since)
         for each in () if premature else node_reports:
             declared = canonical.digest(remote_state.seen.files[f"nodes/{each.node}/declaration.json"])
-            if each.deploy_seq > head.deploy.seq and each.applied and each.applied.sha256 != declared:
+            differs = each.applied and not is_applied(each.applied, declared, remote_state.seen.files)
+            if each.deploy_seq > head.deploy.seq and differs:
                 if first:
                     raise RepoError(
                         f"origin has only an initial deploy, but {each.node} runs a different one\n"

@@ -367,10 +367,14 @@ class Confirm(Struct, frozen=True):
 
 
 class ApplyReport(Struct, frozen=True):
-    """The digest of the declaration that a node runs, and the result of applying it."""
+    """The digest of the declaration that a node runs, and the result of applying it.
+
+    Only WireGuard nodes add the digest of their `network`, which decides who can connect to them.
+    """
 
     sha256: Digest
     result: Word
+    network: Digest | None = None
 
 
 class ReportedWait(Struct, frozen=True):

@@ -15,10 +15,14 @@ from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.host.adapters.base import RejectedError
+from gitmesh.trust.declaration_bytes import read_declaration
+from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
 from tests.host.servers import ADDRESS, free_port, temporary_server
+from tests.host.settled_mesh import origin_offline, reboot
 from tests.real import require
+from tests.world import NODES, World
 from tests.years.operated_mesh import OperatedMesh, States
 from tests.years.released import CONFIG, DUMP, KEPT, POSTGRES_ADDRESS, RELEASES, SUPERUSER, load_dump, unpack
 from tests.years.simulated_containers import QUICK, Addresses, Application
@@ -44,6 +48,25 @@ class ReleasedMesh(OperatedMesh):
 
     def gitea(self, node: str = "athens") -> Application:
         return Application(self.world.root(node), f"gitea@{node}")
+
+
+def lasting_contents(world: World) -> dict[str, object]:
+    """Return each node's host names, consumers, approved secrets and delivered secret files."""
+    files, found = world.joined(), dict[str, object]()
+    for node in NODES:
+        declaration = read_declaration(files[f"nodes/{node}/declaration.json"])
+        provisions = [each for spec in declaration.assignments.values() for each in spec.provides.values()]
+        found[node] = (
+            declaration.hosts,
+            [(each.to, each.as_) for provision in provisions for each in provision.consumers],
+            read_slice(files[f"nodes/{node}/slice.json"]).secrets,
+            {
+                path: path.read_bytes()
+                for path in world.root(node).glob("run/gitmesh/secrets/*@*/**/*")
+                if path.is_file()
+            },
+        )
+    return found
 
 
 @pytest.fixture(params=RELEASES)
@@ -124,12 +147,21 @@ def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> No
 
 @pytest.mark.real
 def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> None:
-    secrets = house.gitea().secrets()
+    world, secrets, contents = house.world, house.gitea().secrets(), lasting_contents(house.world)
     house.world.edit("mesh.yaml", ["gitmesh"], __version__)
     house.merge("the next release")
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     house.merge("the first change in its formats")
     assert json.loads(house.world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]
+    parts = {"network.json", "nodes/sparta/declaration/athens.json", "nodes/delphi/slice/athens.json"}
+    assert parts <= world.deployed().keys()
+    assert lasting_contents(world) == contents
+    assert audit(Origin(world.folder / "auditor.git", world.origin, world.now)).differs == ()
+    with origin_offline(world):
+        for node in NODES:
+            reboot(world.root(node))
+            world.pull(node)
+    assert lasting_contents(world) == contents
     assert house.gitea().secrets() == secrets
     assert house.gitea().kept() == {KEPT}
 

@@ -52,6 +52,7 @@ from gitmesh.report.service_facts import service_facts
 from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
+from gitmesh.trust.applied import is_applied
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import MOVED_REF, NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
@@ -529,7 +530,9 @@ def _reported_status(
     `baseline` is the status without a report. `staggered` is set for meshes large enough to stagger reports.
     """
     head, now = published.head, published.now
-    same = report.applied is not None and report.applied.sha256 == slice_.declaration_sha256
+    same = report.applied is not None and is_applied(
+        report.applied, slice_.declaration_sha256, published.branch
+    )
     alarm = _describe_deploy_conflict(report, head)
     node = replace(
         read_report(

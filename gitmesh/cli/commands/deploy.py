@@ -29,7 +29,7 @@ from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.report.safe import safe
 from gitmesh.report.stages import stage_lines
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
-from gitmesh.trust.documents import node_ref
+from gitmesh.trust.documents import node_ref, shard_ref
 
 
 @click.command(
@@ -176,6 +176,8 @@ def _describe_result(result: DeployResult, *, verbose: bool) -> str:
     if not pushed:
         return f"{kept}deploy {seq} is current; no changes"
     changed = f"published for {', '.join(nodes)}" if nodes else "published with no changes for any node"
+    if not nodes and any(ref.startswith(shard_ref("")) for ref in pushed):
+        changed = "published the addresses and peers that all nodes share"
     causes = result.changed_files if verbose else ()
     if len(nodes) > MANY_NODES and not verbose:
         changed = (

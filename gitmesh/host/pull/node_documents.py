@@ -21,6 +21,7 @@ from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.summaries import summarise_report
 from gitmesh.trust import parts
+from gitmesh.trust.applied import network_digest
 from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import (
     Answers,
@@ -140,12 +141,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         "failed": [encode(each) for each in result.failed],
         "drift": [path for each in result.outcomes for path in each.drifted],
         "orphans": [path for each in result.outcomes for path in each.kept],
-        "applied": None
-        if bundle is None
-        else {
-            "sha256": bundle.verified.slice.declaration_sha256,
-            "result": FAILED if failed else APPLIED,
-        },
+        "applied": None if bundle is None else encode(_apply_report(bundle, FAILED if failed else APPLIED)),
         "remarks": list(result.remarks),
         "runs": None if result.runs is None else list(result.runs),
         "stands": [encode(each) for each in result.stands],
@@ -161,6 +157,11 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
     }
+
+
+def _apply_report(bundle: OpenedBundle, result: str) -> ApplyReport:
+    network = network_digest(bundle.files) if bundle.declaration.wireguard else None
+    return ApplyReport(bundle.verified.slice.declaration_sha256, result, network)
 
 
 def answers_by_node(
