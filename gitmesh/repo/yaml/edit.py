@@ -2,11 +2,12 @@
 
 Text is replaced at the positions that ruamel reports. Unlike ruamel's round trip, this preserves all
 comments, order, quotes, alignment, line endings and a missing final newline. Every result is parsed again and
-must equal the requested value.
+must equal the requested value. A file written as JSON stays JSON, because other programs may read it.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 
@@ -280,11 +281,29 @@ def _decode_valid(blob: bytes) -> tuple[str, Json]:
 
 def _encode_verified(blob: bytes, text: str, wanted: Json) -> bytes:
     """Encode `text`, keeping the BOM of `blob`. Raise `UneditableError` unless it parses to `wanted`."""
+    if _is_json(before := blob.decode("utf-8-sig")) and not _is_json(text):
+        text = _render_json_like(before, wanted)
     result = (_BOM if blob.startswith(_BOM) else b"") + text.encode("utf-8")
     value, refusals = read("", result)
     if refusals or not strictly_equal(value or None, wanted or None):
         raise UneditableError("the file's layout prevents an automatic edit; edit the file by hand")
     return result
+
+
+def _is_json(text: str) -> bool:
+    """Return whether `text` is JSON with content. A lone `{}` or `[]` is a common placeholder in YAML."""
+    try:
+        return bool(json.loads(text))
+    except ValueError:
+        return False
+
+
+def _render_json_like(before: str, value: Json) -> str:
+    """Return `value` as JSON with the indentation and line endings of `before`."""
+    lines = before.strip().split("\n")
+    indent = len(lines[1]) - len(lines[1].lstrip()) if len(lines) > 1 else None
+    text = json.dumps(value, indent=indent, ensure_ascii=False)
+    return text.replace("\n", _detect_line_ending(before)) + before[len(before.rstrip()) :]
 
 
 def _with_value(before: Json, keys: tuple[str, ...], value: Json, depth: int = 0) -> Json:
