@@ -59,6 +59,11 @@ def nodes(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 
 @_completer
+def labels(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return (label for node in mesh.nodes.values() for label in node.labels)
+
+
+@_completer
 def assigned_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return (each.module for each in mesh.assignments.values())
 

@@ -107,6 +107,8 @@ def test_every_code_has_a_case() -> None:
         Code.IMAGE_DIFFERS.value,
         Code.COMMAND_IGNORED.value,
         Code.SCRIPT_CRLF.value,
+        # Only a warning. See tests/cli/commands/test_fleet_settings.py.
+        Code.SETTING_UNUSED.value,
     }
     assert {code.value for code in Code} - covered - elsewhere == set()
     assert covered <= {code.value for code in Code}

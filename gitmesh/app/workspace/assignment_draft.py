@@ -11,7 +11,7 @@ from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, req
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.model.mesh import Assignment, Json, Module
-from gitmesh.core.resolve.choose import FOR_MESH
+from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_below_headings, put_in_block
@@ -150,13 +150,13 @@ def set_default_names(draft: AssignmentDraft, id_: str) -> list[str]:
 def pin_current_providers(draft: AssignmentDraft, id_: str) -> None:
     """Pin each requirement to its current provider (B4).
 
-    Requirements decided by a seat or by `choose` stay unpinned, so that they follow that mesh-wide setting.
+    Requirements decided by a seat or by `choose` stay unpinned, so that they follow that shared setting.
     """
     resolution, _ = draft.after().resolve()
     pins = {
         name: binding.by
         for (consumer, name), binding in resolution.bindings.items()
-        if consumer == id_ and is_pinnable(binding.requirement) and binding.rule != FOR_MESH
+        if consumer == id_ and is_pinnable(binding.requirement) and not follows_choose(binding.rule)
     }
     if pins:
         draft.put_each("pins", pins)

@@ -45,7 +45,7 @@ def unassign_module(checkout: Checkout, module: str, node: str) -> MeshEdit:
         assignment = require_assignment(checkout, f"{module}@{node}")
         raise CommandError(
             f"{assignment.id} is defined by the spread {assignment.at.file}\n"
-            "  edit that file or the node's labels"
+            f"  to exclude this node, add `except: [{node}]` to that file"
         )
     _check_no_consumers(checkout, f"{module}@{node}")
     changes = {path: None, **rename_in_requests(checkout, {f"{module}@{node}": None})}
@@ -121,13 +121,17 @@ def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdi
     return replace(edit, changes={**edit.changes, **unused})
 
 
+def _check_label(mesh: Mesh, label: str | None) -> None:
+    labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
+    if label is not None and label not in labels:
+        raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
+
+
 def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, label: str | None) -> MeshEdit:
     """Return the edit that sets a value for a label or the whole mesh. None removes the value (B5, G17)."""
     mesh = checkout.mesh
     definition = require_module(mesh, module)
-    labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
-    if label is not None and label not in labels:
-        raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
+    _check_label(mesh, label)
     if "." in key and not setting_key(definition, key):
         check_setting_key(mesh, definition, key)
         raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module}@NODE {key} VALUE")
@@ -190,12 +194,14 @@ def place_requirement(checkout: Checkout, assignment: str, requirement: str, whe
     return with_data_notes(draft_edit(draft, assignment))
 
 
-def choose_default_provider(checkout: Checkout, contract: str, provider: str) -> MeshEdit:
-    """Return the edit that makes `provider` the mesh-wide default for a contract."""
+def choose_default_provider(checkout: Checkout, contract: str, provider: str, label: str | None) -> MeshEdit:
+    """Return the edit that makes `provider` a contract's default, for a label or the whole mesh."""
     mesh = checkout.mesh
     if contract not in mesh.contracts:
         raise unknown_name_error("contract", contract, mesh.contracts, mesh.broken)
     check_provider(mesh, contract, provider)
     if "mesh.yaml" not in checkout.files:
         raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
-    return with_data_notes(MeshEdit(checkout, request_changes(checkout, "choose", {(contract,): provider})))
+    _check_label(mesh, label)
+    key = f"{contract}.{label}" if label else contract
+    return with_data_notes(MeshEdit(checkout, request_changes(checkout, "choose", {(key,): provider})))

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import untracked_warnings
+from gitmesh.app.workspace.unused_settings import unused_setting_warnings
 from gitmesh.catalogue.literals import (
     MeshLiterals,
     hard_coded_refusals,
@@ -43,6 +44,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += unused_data_warnings(mesh, checkout.record)
     found += unread_handed_warnings(mesh, resolution.secrets)
     found += map(_replay_warning, replayed_handed_files(checkout))
+    found += unused_setting_warnings(checkout, resolution, int(time.time()))
     found += untracked_warnings(checkout)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]

@@ -12,6 +12,7 @@ from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.app.workspace.unused_settings import read_spreads
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Json, Module
@@ -36,7 +37,7 @@ def rename_in_files(
 ) -> Changes:
     """Return the file changes that rename assignments. `names` and `nodes` map old names to new ones.
 
-    Covers their own files, their consumers, the mesh's choices and secret requests. Raises CommandError.
+    Covers their own files, their consumers, spreads, choices and secret requests. Raises CommandError.
     """
     edited = _RenameEditor(checkout)
     for old, new in names.items():
@@ -46,6 +47,12 @@ def rename_in_files(
             )
     edited.update_pins(names)
     edited.update_sources(names, nodes or {})
+    for path, spread in read_spreads(checkout).items():
+        if nodes and nodes.keys() & spread.get("except", ()):
+            excluded = [nodes.get(each, each) for each in spread["except"]]
+            with edit_errors(path):
+                blob = edited.changes.get(path) or checkout.files[path]
+                edited.changes[path] = put(blob, ["except"], excluded)
     chosen = checkout.mesh.choose.items()
     edited.changes |= request_changes(
         checkout, "choose", {(key,): names[by] for key, by in chosen if by in names}

@@ -18,18 +18,25 @@ from gitmesh.cli.pr_option import pr_option
 @click.command(epilog="Example: gitmesh choose postgres-database postgres@sparta")
 @click.argument("contract", shell_complete=completers.contracts)
 @click.argument("provider", shell_complete=completers.contract_providers)
+@click.option(
+    "--label",
+    metavar="LABEL",
+    shell_complete=completers.labels,
+    help="Choose only for consumers on nodes with this label.",
+)
 @pr_option
 @repo_option
 @format_option
-def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
-    """Set the mesh-wide default provider for a contract.
+def choose(contract: str, provider: str, label: str | None, repo: Path | None, form: str) -> None:
+    """Set the default provider for a contract.
 
-    Write PROVIDER as MODULE@NODE. The default applies only if several providers are possible: a pin, or a
-    provider on the consumer's own node, takes precedence. The choice is stored in choose.d/.
+    Write PROVIDER as MODULE@NODE. A pin, or a provider on the consumer's own node, takes precedence. A
+    label's choice overrides the mesh-wide choice. Choices are stored in choose.d/.
 
     With `gitmesh: '0.3.0'` in mesh.yaml, a PostgreSQL or MariaDB database that changes provider is copied
-    when the commit is deployed. The service is stopped during the copy, and the old database is kept.
+    when the commit is deployed. The service is stopped during the copy, and the old database is kept. If
+    the contract has choices by label, confirm each move with `gitmesh pin`.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
-        save_and_print(choose_default_provider(checkout, contract, provider), form)
+        save_and_print(choose_default_provider(checkout, contract, provider, label), form)

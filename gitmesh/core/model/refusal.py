@@ -67,6 +67,7 @@ class Code(StrEnum):
     VALUE_MISSING = "value-missing"
     VALUE_TWICE = "value-twice"
     GRANT_MISSING = "grant-missing"
+    SETTING_UNUSED = "setting-unused"
     PLACE_BAD = "place-bad"
     # Unsatisfiable requirements (the B rules).
     SEAT_UNHELD = "seat-unheld"

@@ -228,10 +228,11 @@ def _mesh_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     for key in _MESH_ONLY_KEYS:
         if getattr(old, key) != getattr(new, key):
             yield SharedChange(f"mesh.yaml {'deploy' if key == 'branch' else key}", ())
-    for contract in differing_keys(old.choose, new.choose):
+    for key in differing_keys(old.choose, new.choose):
+        contract = key.partition(".")[0]
         asked = _assignments_requiring(old, new, _contract_predicate(contract), "requires it as")
-        own = (new if contract in new.choose else old).dropped_in.get(At("mesh.yaml", ("choose", contract)))
-        yield _build_change(own.file if own else f"mesh.yaml choose.{contract}", asked)
+        own = (new if key in new.choose else old).dropped_in.get(At("mesh.yaml", ("choose", key)))
+        yield _build_change(own.file if own else f"mesh.yaml choose.{key}", asked)
     for host in differing_keys(old.registries, new.registries):
         yield _build_change(f"mesh.yaml registries.{host}", _assignments_using_registry(old, new, host))
     for seat in differing_keys(old.seats, new.seats):

@@ -1,6 +1,6 @@
 """Choose a requirement's provider without guessing (B1–B4, G1).
 
-The order is: a seat, a pin, the same node, the only candidate, then the mesh-wide choice.
+The order is: a seat, a pin, the same node, the node's labels, the only candidate, then the mesh-wide choice.
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct, field
 from msgspec.structs import force_setattr
 
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.definition.checker import suggest
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, ProviderOption, Refusal, RelatedPlace
 from gitmesh.core.model.wording import closest_match
@@ -19,6 +20,8 @@ from gitmesh.core.resolve.seats import GUARDED_SEATS, fill_seat_fixes
 PINNED, OWN_NODE, RECORDED = "pinned", "own node", "recorded"
 FOR_MESH = "chosen for the mesh"
 """The rule for a provider named under `choose` in mesh.yaml."""
+FOR_LABEL = "chosen for the label "
+"""The rule for a `CONTRACT.LABEL` entry under `choose`. The label follows."""
 
 
 class Candidates(Struct, frozen=True):
@@ -84,13 +87,25 @@ def choose_provider(
     if requirement.name in consumer.pins:
         return _choose_by_pin(mesh, consumer, requirement, candidates, recorded)
     ruled = _choose_by_rule(mesh, consumer, requirement, candidates)
+    if isinstance(ruled, Refusal):
+        return ruled
     if recorded is not None and (ruled is not None or candidates.includes(recorded)):
-        return _reconcile_with_record(consumer, requirement, ruled, recorded, candidates.includes(recorded))
+        if ruled is None:
+            return Choice(recorded, RECORDED)
+        if ruled.provider != recorded and not _may_switch(mesh, requirement.contract, ruled):
+            return ImplicitProviderChange(
+                consumer, requirement, recorded, ruled, candidates.includes(recorded)
+            )
     if ruled is not None:
         return ruled
     if candidates.able:
         return _ambiguous_provider_refusal(mesh, holders, consumer, requirement, candidates.able)
     return _no_provider_refusal(mesh, consumer, requirement, candidates)
+
+
+def follows_choose(rule: str) -> bool:
+    """Return whether `rule` comes from an entry under `choose`."""
+    return rule.startswith((FOR_MESH, FOR_LABEL))
 
 
 def seat_of(requirement: Requirement) -> str | None:
@@ -175,11 +190,13 @@ def _choose_by_pin(
 
 def _choose_by_rule(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
-) -> Choice | None:
-    """Return the only local provider, the only provider or the mesh-wide choice; None otherwise."""
+) -> Choice | Refusal | None:
+    """Return the only local provider, a label's choice, the only provider or the mesh-wide choice."""
     own = candidates.by_node.get(consumer.node, [])
     if len(own) == 1:
         return Choice(own[0], OWN_NODE)
+    if mesh.choose and (by_label := _choose_by_label(mesh, consumer, requirement, candidates)):
+        return by_label
     if len(candidates.able) == 1:
         return Choice(candidates.able[0], "the only one")
     chosen = mesh.choose.get(requirement.contract)
@@ -188,15 +205,56 @@ def _choose_by_rule(
     return None
 
 
-def _reconcile_with_record(
-    consumer: Assignment, requirement: Requirement, ruled: Choice | None, recorded: str, is_eligible: bool
-) -> Choice | ImplicitProviderChange:
-    """Return the recorded provider or the mesh-wide choice; any other is an implicit change (G1)."""
-    if ruled is None:
-        return Choice(recorded, RECORDED)
-    if ruled.provider == recorded or ruled.rule == FOR_MESH:
-        return ruled
-    return ImplicitProviderChange(consumer, requirement, recorded, ruled, is_eligible)
+def _choose_by_label(
+    mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
+) -> Choice | Refusal | None:
+    node, contract = mesh.nodes[consumer.node], requirement.contract
+    labels = {by: label for label in sorted(node.labels) if (by := mesh.choose.get(f"{contract}.{label}"))}
+    if not labels:
+        return None
+    provider, label = next(iter(labels.items()))
+    if len(labels) == 1 and candidates.includes(provider):
+        return Choice(provider, FOR_LABEL + label)
+    subject = f"{consumer.id}.{requirement.name}"
+    places = {by: mesh.at.child("choose", f"{contract}.{label}") for by, label in labels.items()}
+    pins = [
+        Fix(f"pin `{by}`", _pin_command(consumer, requirement, by), option=ProviderOption(by, f"`{by}`"))
+        for by in labels
+        if candidates.includes(by)
+    ]
+    if len(labels) > 1:
+        names = " and ".join(f"`{label}`" for label in labels.values())
+        return Refusal(
+            Code.AMBIGUOUS_PROVIDER,
+            subject,
+            f"the labels {names} choose different providers of `{contract}`",
+            node.at.child("labels"),
+            related=tuple(
+                RelatedPlace(mesh.dropped_in.get(at, at), f"chooses {by}") for by, at in places.items()
+            ),
+            answers=(Fix("remove one of the labels from the node, or one of the choices"), *pins),
+        )
+    why = candidates.out.get(provider, f"is not an assignment that provides `{contract}`")
+    return Refusal(
+        Code.PIN_BAD,
+        subject,
+        f"the label `{label}` chooses `{provider}`, which {why}",
+        places[provider],
+        related=(RelatedPlace(requirement.at, "required here"),),
+        answers=(suggest(provider, candidates.able, "eligible provider"),),
+        root=f"choice {contract}.{label}" if provider in mesh.assignments else f"assignment {provider}",
+        missing=(f"assignments/{node_of(provider)}/{module_of(provider)}.yaml",),
+    )
+
+
+def _may_switch(mesh: Mesh, contract: str, choice: Choice) -> bool:
+    """Return whether `choice` may replace a recorded provider without a pin (G1).
+
+    If a contract has choices by label, editing a node's labels is enough to select another provider, even the
+    mesh-wide one. That must not move data.
+    """
+    has_labels = any(key.startswith(f"{contract}.") for key in mesh.choose)
+    return follows_choose(choice.rule) and not (has_labels and mesh.contracts[contract].supports_fresh)
 
 
 def _ambiguous_provider_refusal(

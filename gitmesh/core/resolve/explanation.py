@@ -12,7 +12,7 @@ from gitmesh.core.model.mesh import Assignment, Json, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.candidates import all_offers, candidates_among
-from gitmesh.core.resolve.choose import FOR_MESH, OWN_NODE, PINNED, RECORDED, seat_of
+from gitmesh.core.resolve.choose import OWN_NODE, PINNED, RECORDED, seat_of
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
@@ -20,7 +20,6 @@ _NOT_CHOSEN_REASONS = {
     PINNED: "is not the pinned provider",
     OWN_NODE: "is on another node",
     RECORDED: "is not the recorded provider",
-    FOR_MESH: "is not the provider chosen for the mesh",
 }
 """Why an eligible provider was passed over, by the rule that chose another."""
 
@@ -130,7 +129,9 @@ def _unchosen_providers(
         eligible = dict.fromkeys(candidates.able, "could provide it")
     else:
         seat = seat_of(requirement)
-        why = _NOT_CHOSEN_REASONS.get(rule, f"does not hold the seat `{seat}`")
+        why = _NOT_CHOSEN_REASONS.get(
+            rule, f"does not hold the seat `{seat}`" if seat else f"is not the provider {rule}"
+        )
         eligible = {each: why for each in candidates.able if each != by}
     return dict(sorted({**eligible, **candidates.out}.items()))
 

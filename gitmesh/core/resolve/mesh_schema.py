@@ -92,7 +92,9 @@ def choose_schema(mesh: Mesh) -> Schema:
     schemas = {
         name: one_of(ids, f"expected an assignment that provides `{name}`") for name, ids in providers.items()
     }
-    return {"propertyNames": contract_name_schema(mesh), "properties": schemas}
+    by_label = {f"^{name}[.]": schema for name, schema in schemas.items()}
+    names = {"if": {"not": {"pattern": "|".join(by_label)}}, "then": contract_name_schema(mesh)}
+    return {"propertyNames": names, "properties": schemas, "patternProperties": by_label}
 
 
 def secret_request_rules(mesh: Mesh) -> Schema:

@@ -22,7 +22,7 @@ def registry_credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[
     found = {}
     for each in assignments:
         for host, registry in mesh.registries.items():
-            if (name := registry.credential) is not None and host in _registry_hosts(
+            if (name := registry.credential) is not None and host in registry_hosts(
                 mesh.modules[each.module]
             ):
                 found[_credential_id(each.node, name)] = _credential_secret(each.node, name)
@@ -32,7 +32,7 @@ def registry_credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[
 def registries_of(mesh: Mesh, node: str, assignments: Iterable[str]) -> dict[str, RegistrySpec]:
     """Return the mirror and credential of each configured registry that the node uses, by host."""
     modules = {mesh.assignments[each].module for each in assignments}
-    pulled = {host for each in modules for host in _registry_hosts(mesh.modules[each])}
+    pulled = {host for each in modules for host in registry_hosts(mesh.modules[each])}
     found = {}
     for host, registry in sorted(mesh.registries.items()):
         if host in pulled and (registry.mirror is not None or registry.credential is not None):
@@ -42,7 +42,7 @@ def registries_of(mesh: Mesh, node: str, assignments: Iterable[str]) -> dict[str
     return found
 
 
-def _registry_hosts(module: Module) -> set[str]:
+def registry_hosts(module: Module) -> set[str]:
     return {registry_of(each.image) for each in module.runs if each.image}
 
 

@@ -120,8 +120,8 @@ def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
 def check_mesh_references(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
     """Yield refusals for invalid references in mesh.yaml, except to already refused definitions."""
     yield from _check_seat_contracts(settings, contents)
-    for contract, provider in settings.get("choose", {}).items():
-        yield from _check_choice(contract, provider, contents)
+    for key, provider in settings.get("choose", {}).items():
+        yield from _check_choice(key, provider, contents)
     yield from _check_registries(settings, contents)
     yield from _check_rollout(settings, contents)
     if backup := backup_of(settings):
@@ -205,9 +205,9 @@ def _check_seat_contracts(settings: Mapping[str, Json], contents: CommitContents
             )
 
 
-def _check_choice(contract: str, provider: str, contents: CommitContents) -> Iterator[Refusal]:
+def _check_choice(key: str, provider: str, contents: CommitContents) -> Iterator[Refusal]:
     """Yield a refusal if a `choose` contract is unknown, is `secret`, or is not provided by `provider`."""
-    at = At(FILE, ("choose", contract))
+    at, contract = At(FILE, ("choose", key)), key.partition(".")[0]
     if contract not in contents.contracts:
         if f"contracts/{contract}" not in contents.broken:
             message = f"there is no contract `{contract}`"
@@ -231,7 +231,8 @@ def _check_choice(contract: str, provider: str, contents: CommitContents) -> Ite
         message, at, suggest(provider, providers, f"provider of `{contract}`"), code=Code.PIN_BAD
     )
     # If the provider was unassigned while it had consumers, that is the root cause.
-    yield refusal if provider in contents.assignments else replace(refusal, root=f"assignment {provider}")
+    root = f"choice {key}" if provider in contents.assignments else f"assignment {provider}"
+    yield replace(refusal, root=root)
 
 
 def _check_registries(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:

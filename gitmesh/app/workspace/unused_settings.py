@@ -1,0 +1,86 @@
+"""Warn about valid settings that have no effect, which usually means that a name is misspelt."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.definition.checker import suggest
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
+from gitmesh.core.resolve.grants import possible_grants
+from gitmesh.core.resolve.registries import registry_hosts
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.repo.yaml.document import read
+
+_Finding = tuple[At, str, Fix]
+
+
+def unused_setting_warnings(checkout: Checkout, resolution: Resolution, now: int) -> list[Refusal]:
+    """Return one warning per ineffective setting, however many assignments share it."""
+    mesh = resolution.mesh
+    found = (*_unknown_names(mesh, read_spreads(checkout)), *_inapplicable_settings(resolution, now))
+    by_place = {at: (message, fix) for at, message, fix in found}
+    return [
+        Refusal(Code.SETTING_UNUSED, mesh.dropped_in.get(at, at).file, message, at, answers=(fix,))
+        for at, (message, fix) in by_place.items()
+    ]
+
+
+def read_spreads(checkout: Checkout) -> dict[str, Json]:
+    """Return the content of each valid spread file, by path."""
+    paths = (each for each in checkout.files if each.startswith("spreads/") and each.endswith(".yaml"))
+    valid = (each for each in paths if each.removesuffix(".yaml") not in checkout.mesh.broken)
+    return {each: read(each, checkout.files[each])[0] for each in valid}
+
+
+def _unknown_names(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[_Finding]:
+    labels = {label for node in mesh.nodes.values() for label in node.labels}
+    for at, label, effect in _label_uses(mesh, spreads):
+        if label and label not in labels:
+            yield at, f"no node has the label `{label}`, so {effect}", suggest(label, sorted(labels), "label")
+    for file, spread in spreads.items():
+        for index, name in enumerate(spread.get("except", ())):
+            if name not in mesh.nodes:
+                at = At(file, ("except", index), value=True)
+                yield at, f"there is no node `{name}` to exclude", suggest(name, mesh.nodes, "node")
+    hosts = {host for module in mesh.modules.values() for host in registry_hosts(module)}
+    for host in sorted(mesh.registries.keys() - hosts):
+        message = f"no module has an image from the registry `{host}`"
+        yield mesh.at.child("registries", host), message, suggest(host, sorted(hosts), "registry")
+
+
+def _label_uses(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[tuple[At, str, str]]:
+    """Yield (location, label or "", consequence if no node has the label)."""
+    for layers in mesh.values.values():
+        for label in filter(layers.labels.get, layers.labels):
+            yield layers.at.child("labels", label), label, "these values are not used"
+    for key in mesh.choose:
+        yield mesh.at.child("choose", key), key.partition(".")[2], "this choice is not used"
+    for file, spread in spreads.items():
+        effect = f"this spread runs `{spread['module']}` nowhere"
+        yield At(file, ("label",), value=True), spread.get("label", ""), effect
+
+
+def _inapplicable_settings(resolution: Resolution, now: int) -> Iterator[_Finding]:
+    mesh = resolution.mesh
+    for node in mesh.nodes.values():
+        if node.pause and node.pause.ends <= now:
+            yield (
+                node.at.child("state", "paused", "until").of_value(),
+                f"{node.pause.until} is in the past, so `{node.name}` is not paused",
+                Fix("set a later time, or remove the pause", f"gitmesh node resume {node.name}"),
+            )
+    for each in mesh.assignments.values():
+        for index, grant in enumerate(each.grants):
+            if grant not in possible_grants(mesh.modules[each.module]):
+                yield (
+                    each.at.child("grants", index),
+                    f"`{each.module}` does not need the grant `{grant}`",
+                    Fix("remove the grant, so that a later version of the module cannot use it unnoticed"),
+                )
+    for (consumer, name), binding in resolution.bindings.items():
+        secret = binding.requirement.max_age and resolution.secrets.get(f"{consumer}.{name}")
+        if secret and secret.rotation == "never":
+            message = f"the vault cannot rotate `{name}`, so `max-age` has no effect"
+            yield binding.requirement.at.child("max-age"), message, drop_fix("remove `max-age`")
