@@ -5,14 +5,16 @@ from __future__ import annotations
 import os
 import random
 import shutil
+from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from gitmesh.host.pull.pipeline import pull
-from gitmesh.vault import sops
+from gitmesh.vault import seal_for_nodes, sops
+from gitmesh.vault.seal_for_nodes import load_sealed
 from gitmesh.vault.store import Store
-from tests.vault.helpers import SUPERUSER, vault_snapshot, versions
+from tests.vault.helpers import SUPERUSER, Killed, sealed_files, vault_snapshot, versions
 from tests.world import DATABASE, DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -85,3 +87,19 @@ def test_resent_confirmations_need_no_run_unless_they_are_older(world: World) ->
     assert not read.called
     world.confirm("athens", {}, seq=4)
     assert len(world.pull("delphi").remarks) == len(remarks) + 1
+
+
+def test_killed_first_run_keeps_the_nodes_that_it_sealed(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def load_until_sparta(location: Path, node: str) -> dict[str, bytes]:
+        if node == "sparta":
+            raise Killed
+        return load_sealed(location, node)
+
+    monkeypatch.setattr(seal_for_nodes, "_CHECKPOINT_SECONDS", 0)
+    with mock.patch.object(seal_for_nodes, "load_sealed", load_until_sparta), pytest.raises(Killed):
+        world.pull("delphi")
+    sealed = load_sealed(world.store(), "athens")
+    world.pull("delphi")
+    assert sealed_files(world)["athens"] == sealed

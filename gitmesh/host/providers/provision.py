@@ -126,6 +126,8 @@ class ProvisionResult(Struct):
     """The entries of `failed` that report a backend timeout."""
     unreachable: set[str] = field(default_factory=set)
     """The providers that are not contacted again in this pull."""
+    unfinished: set[str] = field(default_factory=set)
+    """Those of them that reached the time limit."""
     checked: set[str] = field(default_factory=set)
     """The `check_mark` of each consumer that the next pull need not test."""
     steady: dict[tuple[str, str], tuple[Backend, str]] = field(default_factory=dict)
@@ -326,10 +328,7 @@ class _Provision(Struct):
         for each in serving:
             if each.consumer.as_ in unchanged and (last := each.before.confirms.get(each.consumer.to)):
                 self.provided.confirms[each.consumer.to] = replace(last, authenticated=None)
-        passed = self.serve_all(
-            changed,
-            {*beside, *(each.consumer.as_ for each in serving)} - {each.consumer.as_ for each in changed},
-        )
+        passed = self.serve_all(changed, {*beside, *(each.consumer.as_ for each in serving)})
         # A test proves nothing about a fingerprint that changed meanwhile, as it does in a repair.
         after = observation.observe(adapter, self.backend) if passed else seen
         lingering = {each.as_ for each in self.inventory.lingering} if self.inventory else set()
@@ -350,7 +349,8 @@ class _Provision(Struct):
             self.progress(f"{self.id}: provisioning consumer {number} of {len(serving)}")
             before = self.provided.count_messages()
             if time.monotonic() > deadline and not self.unreachable:
-                self._mark_unreachable(BackendBusyError("gitmesh continues provisioning in the next pull"))
+                self.unreachable = True
+                self.provided.unfinished.add(self.id)
             if each.serve(done) and self.provided.count_messages() == before:
                 passed.add(each.consumer.as_)
         return passed

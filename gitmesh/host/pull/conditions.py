@@ -184,15 +184,17 @@ def provision_conditions(
             yield PullFinding(Condition(assignment, Reason.PROVIDER_REFUSED, message), error)
     answered = {key.partition("/")[0] for key, each in served.items() if each.mark}
     for each in provision_result.waiting:
-        yield PullFinding(_wait_condition(each, declaration, answered, provision_result.busy), wait=each)
+        yield PullFinding(_wait_condition(each, declaration, answered, provision_result), wait=each)
 
 
 def _wait_condition(
-    wait: Dependency, declaration: Declaration, answered: Collection[str], busy: Mapping[str, str]
+    wait: Dependency, declaration: Declaration, answered: Collection[str], provided: ProvisionResult
 ) -> Condition:
     """Return the condition for a wait on a backend, a sign-in or an edge certificate."""
-    id_ = wait.assignment
+    id_, busy = wait.assignment, provided.busy
     if wait.on in map(describe_backend, declaration.assignments[id_].provides.values()):
+        if id_ in provided.unfinished:
+            return Condition(id_, Reason.AWAITS_BACKEND, "has more consumers to provision in the next pull")
         if id_ in busy:  # the backend responds, and a restart would lose its progress
             return Condition(
                 id_,
