@@ -56,17 +56,19 @@ def is_relocated(id_: str, old: Snapshot, new: Snapshot) -> bool:
         return True
     if old.spec(id_) is None:
         return any(each.as_ == spec.as_ for each in (old.assignments(node_of(id_)) or {}).values())
-    if old.spec(id_) == spec or not (spec.provides or spec.directories or new.record().of(id_).providers):
+    if old.spec(id_) == spec:
         return False
-    before = dict(_locations(id_, old.record()))
-    return any(before.get(key, value) != value for key, value in _locations(id_, new.record()))
+    before, after = (dict(_locations(id_, spec, each.record())) for each in (old, new))
+    return any(before.get(key, value) != value for key, value in after.items())
 
 
-def _locations(id_: str, record: Record) -> Iterator[tuple[str, object]]:
+def _locations(id_: str, spec: AssignmentSpec, record: Record) -> Iterator[tuple[str, object]]:
     """Yield the allocations on which a service must agree with its data, providers and consumers."""
     entry = record.of(id_)
-    yield from (*entry.places.items(), *entry.providers.items())
-    for each in (id_, *entry.providers.values()):
+    providers = {name: by for name, by in entry.providers.items() if by != record.holders.get("mesh-vault")}
+    yield from (*entry.places.items(), *providers.items())
+    # A provider may connect to the service's own ports, as the edge does.
+    for each in (id_, *providers.values()) if providers or spec.provides else ():
         yield from ((f"{each}.{name}", port) for name, port in record.of(each).ports.items())
 
 

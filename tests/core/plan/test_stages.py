@@ -24,7 +24,7 @@ LABELS = {"a": ("early", "canary"), "b": ("early",), "c": ("early",), "x": (), "
 ALL = ["a", "bc", "xyz"]
 
 
-def version(values, *, rolling=False, module="web", provider="db@a", formats="0.3.0", **by_node):
+def version(values, *, rolling=False, module="web", provider="db@a", port=80, formats="0.3.0", **by_node):
     """Return a deployment with one variable per character of `values`. "" is unassigned, None unenrolled."""
 
     def assignments(node):
@@ -33,9 +33,13 @@ def version(values, *, rolling=False, module="web", provider="db@a", formats="0.
         spec = AssignmentSpec(node, containers={"main": container})
         return None if text is None else {f"{module}@{node}": spec} if text else {}
 
-    entries = {f"{module}@{node}": AssignmentRecord(node, providers={"db": provider}) for node in LABELS}
+    entries = {
+        f"{module}@{node}": AssignmentRecord(node, {"http": port}, {"db": provider}) for node in LABELS
+    }
     return Snapshot(
-        assignments, lambda: replace(EMPTY, assignments=entries, formats=formats), ["web"] * rolling
+        assignments,
+        lambda: replace(EMPTY, assignments=entries, formats=formats, holders={"mesh-vault": "vault@a"}),
+        ["web"] * rolling,
     )
 
 
@@ -65,6 +69,8 @@ CASES = {
     "new-nodes": ([version("1", x=None, y=None), "1"], []),
     "renamed-module": (["1", version("1", module="site")], []),
     "moved-provider": (["1", version("2", provider="db@b")], []),
+    "routed-port": (["1", version("2", port=81)], []),
+    "unshared-port": ([version("1", provider="vault@a"), version("2", provider="vault@a", port=81)], ALL),
     "older-formats": (["1", version("2", formats=None)], ["a", "bcxyz"]),
     "revert": (["1", "2", "1"], []),
     "revert-of-held-change": (["1", version("2", rolling=True), "1"], []),

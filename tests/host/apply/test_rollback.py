@@ -312,6 +312,7 @@ def test_rollout_hold_still_delivers_new_secrets(node: RollbackNode) -> None:
     done = node.settle(2, changed, 100, rotated(DATABASE, "GMCANARYrotated"), held=("app@athens",))
     assert done.held == ("app@athens",) and node.bundle() == "1-x"
     assert (node.path / PASSWORD_FILE).read_bytes() == b"GMCANARYrotated"
+    assert "app@athens" in done.works, "a contract without a login check confirms the rotation by health"
     assert "start db" in node.runtime.take(), "everything else of the deploy is begun"
     assert node.settle(3, changed, 160).held == () and node.bundle() == "3-x"
 
