@@ -14,7 +14,7 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.review import ValueChange
-from gitmesh.core.plan.stages import Exemption
+from gitmesh.core.plan.stages import Bypass
 from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.safe import safe
@@ -26,10 +26,10 @@ _MAX_EXAMPLES = 3
 _VERBS = frozenset(each.value for each in Verb)
 
 _EXEMPTIONS = {
-    Exemption.REVERT: "the change is a revert",
-    Exemption.RELOCATED: "the service, its data or its provider moves",
-    Exemption.SKIPPED: "`rollout.skip` lists the module",
-    Exemption.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
+    Bypass.REVERT: "the change is a revert",
+    Bypass.RELOCATED: "the service, its data or its provider moves",
+    Bypass.SKIPPED: "`rollout.skip` lists the module",
+    Bypass.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
 }
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 

@@ -17,7 +17,7 @@ from gitmesh.core.plan.service_changes import Change, Snapshot, change_between, 
 _MAX_SAMPLE_NODES = 3
 
 
-class Exemption(StrEnum):
+class Bypass(StrEnum):
     """Why a change reaches several nodes at once."""
 
     REVERT = "revert"
@@ -38,7 +38,7 @@ class RolloutPlan(Struct, frozen=True):
     """The unfinished `rollouts` by module, and the assignments that are `exempt` from the stages."""
 
     rollouts: dict[str, ModuleRollout] = {}
-    exempt: dict[str, Exemption] = {}
+    exempt: dict[str, Bypass] = {}
 
 
 def has_stages(record_formats: str | None) -> bool:
@@ -60,7 +60,7 @@ def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[s
         if len(ids) < 2:
             continue
         if module in mesh.rollout.skip:
-            plan.exempt.update(dict.fromkeys(ids, Exemption.SKIPPED))
+            plan.exempt.update(dict.fromkeys(ids, Bypass.SKIPPED))
             continue
         changes, exempt = _classify_changes(module, ids, deployed, new)
         plan.exempt.update(exempt)
@@ -87,21 +87,21 @@ def _edited_assignments(old: Snapshot, new: Snapshot, nodes: Iterable[str]) -> I
 
 def _classify_changes(
     module: str, ids: Iterable[str], deployed: Deployed, new: Snapshot
-) -> tuple[dict[str, Change], dict[str, Exemption]]:
+) -> tuple[dict[str, Change], dict[str, Bypass]]:
     """Return the changes to stage, relative to the module's last complete release, and the exemptions."""
     released = [each for each in (*deployed.history(), deployed.current) if module not in each.rolling]
     changes, exempt = {}, {}
     for id_ in ids:
         change = change_between(released[-1].settings(id_) if released else {}, new.settings(id_))
         if not change:
-            exempt[id_] = Exemption.REVERT
+            exempt[id_] = Bypass.REVERT
         elif is_relocated(id_, deployed.current, new):
-            exempt[id_] = Exemption.RELOCATED
+            exempt[id_] = Bypass.RELOCATED
         elif deployed.current.spec(id_) is None and not has_stages(new.record().formats):
-            exempt[id_] = Exemption.OLD_FORMATS
+            exempt[id_] = Bypass.OLD_FORMATS
         else:
             changes[id_] = change
-    exempt |= dict.fromkeys(find_reverts(changes, released) if changes else (), Exemption.REVERT)
+    exempt |= dict.fromkeys(find_reverts(changes, released) if changes else (), Bypass.REVERT)
     return {id_: change for id_, change in changes.items() if id_ not in exempt}, exempt
 
 

@@ -14,7 +14,7 @@ from gitmesh.core.model.record import EMPTY, AssignmentRecord
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.rollout import ModuleRollout, Stage
 from gitmesh.core.plan.service_changes import Snapshot
-from gitmesh.core.plan.stages import Deployed, Exemption, plan_stages
+from gitmesh.core.plan.stages import Bypass, Deployed, plan_stages
 from gitmesh.trust import canonical
 from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
 
@@ -97,7 +97,7 @@ def test_paused_node_is_not_sampled():
 
 
 def test_older_formats_report_that_a_new_service_is_not_staged():
-    assert set(plan("", version("1", formats=None)).exempt.values()) == {Exemption.OLD_FORMATS}
+    assert set(plan("", version("1", formats=None)).exempt.values()) == {Bypass.OLD_FORMATS}
 
 
 def test_only_a_new_version_restarts_a_rollout():
