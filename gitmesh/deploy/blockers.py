@@ -20,6 +20,7 @@ from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import outdated_nodes
 from gitmesh.deploy.revocations import is_new_vault_revoked
+from gitmesh.repo.git.lazy_files import entries_of
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
@@ -60,7 +61,10 @@ def find_reader_blocker(
     """
     if oversized := describe_oversized(files):
         return Blocker(oversized, SHRINK_HINT, refused=True)
-    if formats == FIRST_RELEASE or bound_files(files).items() <= state.seen.files.items():
+    if (
+        formats == FIRST_RELEASE
+        or entries_of(bound_files(files)).items() <= entries_of(state.seen.files).items()
+    ):
         return None
     return _outdated_nodes_blocker(origin, state, formats)
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from msgspec import json
 
@@ -17,12 +16,13 @@ from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.slices import build_shards, build_slices
+from gitmesh.repo.git.lazy_files import filter_files
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_files, network_blob
 from gitmesh.trust.document_bytes import read_shard, slice_files, unsigned_bytes
 from gitmesh.trust.documents import Approval, Slice, shard_of
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.parts import DECLARATION, SLICE, verified_parts
+from gitmesh.trust.parts import DECLARATION, SLICE, Layout, verified_parts
 from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among, verified_network
 
 RECORD_PATH = "record.json"
@@ -36,34 +36,32 @@ def build_deploy_files(resolution: Resolution, files: Mapping[str, bytes]) -> di
 
     `files` are main's files. Handed files that a slice references are copied from them unchanged.
     """
-    return with_shared_files(resolution, files, build_node_files(resolution, {}))
+    node_files = build_node_files(resolution)
+    return node_files | build_shared_files(resolution, files, node_files)
 
 
-def build_node_files(resolution: Resolution, kept: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return the declarations and slices of a resolution's nodes. Their indexes also list `kept` parts."""
-    parts: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
-    for path, blob in kept.items():
-        match path.removesuffix(".json").split("/"):
-            case [_, node, document, consumer] if node in resolution.mesh.nodes:
-                parts[node, document][consumer] = canonical.digest(blob)
+def build_node_files(
+    resolution: Resolution, kept: Callable[[str, Layout], Mapping[str, str]] = lambda _node, _layout: {}
+) -> dict[str, bytes]:
+    """Return the nodes' declarations and slices. `kept` gives the digests of a document's reused parts."""
     declarations, formats = build_declarations(resolution), resolution.formats
     found: dict[str, bytes] = {}
     for name, declaration in declarations.items():
-        found |= _in_node_folder(name, declaration_files(declaration, formats, parts[name, DECLARATION.name]))
+        found |= _in_node_folder(name, declaration_files(declaration, formats, kept(name, DECLARATION)))
     declared = {name: found[f"nodes/{name}/declaration.json"] for name in declarations}
     for name, slice_ in build_slices(resolution, declarations, declared).items():
-        found |= _in_node_folder(name, slice_files(slice_, formats, parts[name, SLICE.name]))
+        found |= _in_node_folder(name, slice_files(slice_, formats, kept(name, SLICE)))
     return found
 
 
-def with_shared_files(
+def build_shared_files(
     resolution: Resolution, files: Mapping[str, bytes], node_files: Mapping[str, bytes]
 ) -> dict[str, bytes]:
-    """Return all `node_files` plus the network, the shards, the record and main's referenced handed files."""
-    mesh, found = resolution.mesh, dict(node_files)
+    """Return the network, the shards, the record and main's referenced handed files."""
+    mesh, found = resolution.mesh, {}
     if can_read(resolution.formats, V0_3):
         found[NETWORK_PATH] = network_blob(build_network(mesh))
-    slices = {name: found[f"nodes/{name}/slice.json"] for name, node in mesh.nodes.items() if node.keys}
+    slices = {name: node_files[f"nodes/{name}/slice.json"] for name, node in mesh.nodes.items() if node.keys}
     shards = build_shards(slices, found.get(NETWORK_PATH))
     found |= {f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in shards.items()}
     handed = map(_handed_path, _handed_names(node_files)) if mesh.handed else ()
@@ -85,20 +83,18 @@ def unsigned_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
     }
 
 
-def bound_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
+def bound_files(files: Mapping[str, bytes]) -> Mapping[str, bytes]:
     """Return the files that an approval binds, omitting declarations of nodes without a slice."""
-    return {
-        path: blob
-        for path, blob in files.items()
-        if not path.startswith("nodes/") or f"nodes/{path.split('/')[1]}/slice.json" in files
-    }
+    return filter_files(
+        files, lambda path: not path.startswith("nodes/") or f"nodes/{path.split('/')[1]}/slice.json" in files
+    )
 
 
 def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
     """Return the digest of each shard in a deploy's files, by shard name."""
     return {
-        path.removeprefix(_SHARD).removesuffix(".json"): canonical.digest(blob)
-        for path, blob in sorted(files.items())
+        path.removeprefix(_SHARD).removesuffix(".json"): canonical.digest(files[path])
+        for path in sorted(files)
         if path.startswith(_SHARD)
     }
 
@@ -195,9 +191,9 @@ def _handed_names(node_files: Mapping[str, bytes]) -> set[str]:
     """Return the names of the handed secrets that the slices and their parts reference."""
     return {
         secret["handed"]
-        for path, blob in node_files.items()
-        if path.split("/")[2].startswith(SLICE.name) and b'"handed"' in blob
-        for secret in json.decode(blob).get("secrets", {}).values()
+        for path in node_files
+        if path.split("/")[2].startswith(SLICE.name) and b'"handed"' in node_files[path]
+        for secret in json.decode(node_files[path]).get("secrets", {}).values()
         if "handed" in secret
     }
 

@@ -187,7 +187,7 @@ def _is_deployed_key(deployed: Mapping[str, bytes], node: str, key: str) -> bool
 
 def _revoked_slices(deployed: Mapping[str, bytes], repo: Path, deploy: str) -> Iterator[Slice]:
     """Yield the slices of revoked nodes, including those since removed from the mesh."""
-    current = (blob for path, blob in deployed.items() if fnmatchcase(path, _SLICES))
+    current = (deployed[path] for path in deployed if fnmatchcase(path, _SLICES))
     for blob in chain(current, removed_files(repo, deploy, _SLICES)):
         with suppress(VerificationError):
             if _REVOKED in blob and (found := read_slice_index(blob)).state is NodeState.REVOKED:

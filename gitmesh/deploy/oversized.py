@@ -6,14 +6,16 @@ from collections.abc import Mapping
 
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.network import NETWORK_PATH
+from gitmesh.repo.git.lazy_files import entries_of
 
 SHRINK_HINT = "gitmesh plan  # then revert the change, remove assignments or split the mesh"
 
 
 def describe_oversized(files: Mapping[str, bytes]) -> str:
     """Describe the first limit that `files` exceed, or return an empty string if all fit."""
-    sizes = [(path, len(files[path]), _size_limit(path, NETWORK_PATH in files)) for path in sorted(files)]
-    sizes.append(("the deploy", sum(map(len, files.values())), size_limits.COMMIT))
+    entries = entries_of(files)
+    sizes = [(path, len(entries[path]), _size_limit(path, NETWORK_PATH in files)) for path in sorted(files)]
+    sizes.append(("the deploy", sum(map(len, entries.values())), size_limits.COMMIT))
     for name, size, limit in sizes:
         if size > limit:
             return f"{name} would have {size:,} bytes, but its readers accept at most {limit:,}"

@@ -15,9 +15,11 @@ from msgspec import Struct
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.network import NETWORK_PATH
+from gitmesh.repo.git.lazy_files import LazyFiles, StoredFile, entries_of, merge_files
 from gitmesh.repo.git.objects import (
     descends,
     folders_of,
+    open_files,
     read_files,
     set_refs,
     tree_of,
@@ -78,7 +80,10 @@ def fetch_main(cache: Path, origin: str, access: Access | None = None) -> str | 
 def fetch_deploy_refs(
     cache: Path, origin: str, branch: Sequence[str], access: Access | None = None, *, readers: bool = True
 ) -> FetchedRefs:
-    """Fetch origin's deploy refs into `cache`, including node and shard refs if `readers` is set."""
+    """Fetch origin's deploy refs into `cache`, including node and shard refs if `readers` is set.
+
+    Only the controller sets it. Its node files are read on access, because it needs few of them.
+    """
     patterns = (*branch, FRESH_REF, MOVED_REF, *((shard_ref("*"), node_ref("*")) if readers else ()))
     listed = remote_refs(origin, patterns, access=access)
     # Fetch all refs or none, because a single connection gives a consistent snapshot.
@@ -88,14 +93,20 @@ def fetch_deploy_refs(
         else fetch(cache, origin, sorted(listed), _ALL_REFS_LIMITS, access)
     )
     tip = next((refs[ref] for ref in (WHOLE_REF, *branch) if ref in refs), None)
-    return FetchedRefs(refs, tip, {} if tip is None else read_files(cache, tip, size_limits.RECORD))
+    if tip is None:
+        return FetchedRefs(refs, None, {})
+    if not readers:
+        return FetchedRefs(refs, tip, read_files(cache, tip, size_limits.RECORD))
+    files = open_files(cache, tip, size_limits.RECORD)
+    shared = {path: files[path] for path in files if not path.startswith("nodes/")}
+    return FetchedRefs(refs, tip, merge_files(files, shared))
 
 
-def split_by_reader_ref(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
+def split_by_reader_ref(files: Mapping[str, bytes]) -> dict[str, Mapping[str, bytes]]:
     """Group the deploy branch's files by the head, shard or node ref that publishes them."""
-    refs: dict[str, dict[str, bytes]] = {}
+    refs: dict[str, dict[str, bytes | StoredFile]] = {}
     network = {NETWORK_PATH: files[NETWORK_PATH]} if NETWORK_PATH in files else {}
-    for path, blob in files.items():
+    for path, blob in entries_of(files).items():
         match path.split("/"):
             case ["approval.json" | "deploy.json"] | ["trust", _]:
                 refs.setdefault(FRESH_REF, {})[path] = blob
@@ -109,7 +120,7 @@ def split_by_reader_ref(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes
                 pass
     # A node that has not enrolled has only an informational declaration, so it gets no ref.
     return {
-        ref: content
+        ref: LazyFiles(content)
         for ref, content in refs.items()
         if not ref.startswith(node_ref("")) or "slice.json" in content
     }
@@ -185,7 +196,7 @@ def _commit_deploy(
         return _write_deploy_commit(cache, files, (), message, now)
     tips = {refs.refs[ref] for ref in branch if ref in refs.refs}
     others = sorted(each for each in tips if not descends(cache, last, each))
-    if not others and dict(files) == dict(refs.files):
+    if not others and entries_of(files) == entries_of(refs.files):
         return last
     return _write_deploy_commit(cache, files, (last, *others), message, now)
 

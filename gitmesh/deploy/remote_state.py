@@ -23,6 +23,7 @@ from gitmesh.deploy.content import approved_record, full_record
 from gitmesh.deploy.irreversible import first_missing_root, has_next_root, missing_root_refusal
 from gitmesh.deploy.publish import FetchedRefs, branch_refs, fetch_deploy_refs, fetch_main, remember_tips
 from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, removed_files
+from gitmesh.repo.git.lazy_files import filter_files
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import tree_of
 from gitmesh.repo.git.transport import Access, DamagedRepoError, RepoError, rebuild, without_credentials
@@ -402,7 +403,7 @@ def first_deploy_of_approval(cache: Path, tip: str) -> int:
 
 
 def _root_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    return {path: blob for path, blob in files.items() if root_version_of(path)}
+    return {path: files[path] for path in files if root_version_of(path)}
 
 
 def verify_current_deploy(
@@ -490,6 +491,6 @@ def deployed_root(seen: Mapping[str, bytes], main: Mapping[str, bytes], newest: 
     return newest_root(without_later_roots(main, version))
 
 
-def without_later_roots(files: Mapping[str, bytes], version: int) -> dict[str, bytes]:
+def without_later_roots(files: Mapping[str, bytes], version: int) -> Mapping[str, bytes]:
     later = {f"trust/{each}.root.json" for each in Bundle.from_files(files).roots if each > version}
-    return {path: blob for path, blob in files.items() if path not in later}
+    return filter_files(files, lambda path: path not in later)

@@ -19,6 +19,7 @@ from gitmesh.core.plan.stages import has_stages, plan_stages
 from gitmesh.deploy.content import unverified_record
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.deploy.snapshots import read_deployed
+from gitmesh.repo.git.lazy_files import entries_of
 from gitmesh.trust.declaration_bytes import read_declaration_index
 from gitmesh.trust.documents import Report, Rollout
 from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
@@ -41,7 +42,8 @@ def plan_rollout(state: RemoteState, files: Mapping[str, bytes]) -> Rollout | No
     if mesh.rollout is None or state.head is None or state.seen.commit is None:
         return None
     paths = {name: f"nodes/{name}/declaration.json" for name, node in mesh.nodes.items() if node.is_member}
-    changed = [node for node, path in paths.items() if files[path] != state.seen.files.get(path)]
+    before, after = entries_of(state.seen.files), entries_of(files)
+    changed = [node for node, path in paths.items() if after[path] != before.get(path)]
     is_planned = not changed and state.head.approval.source.commit == state.commit
     if is_planned or (deployed := read_deployed(state.cache, state.seen.commit)) is None:
         return continue_rollout(state)

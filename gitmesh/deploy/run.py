@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.receipts import receipts_among
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import (
     SIGN_ROOT_COMMAND,
     Blocker,
@@ -26,7 +27,8 @@ from gitmesh.deploy.blockers import (
     pending_root_in,
 )
 from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
-from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, approved_files, bound_files, build_deploy_files
+from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, approved_files, bound_files
+from gitmesh.deploy.incremental import update_deploy_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import ApprovalQueue, build_approval, fetch_pending, same_content
 from gitmesh.deploy.publish import branch_refs, publish
@@ -42,6 +44,7 @@ from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_ro
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.deploy.rollout import continue_rollout, plan_rollout
+from gitmesh.repo.git.lazy_files import entries_of, filter_files, merge_files
 from gitmesh.repo.git.transport import Access, PushRaceError, RepoError, without_credentials
 from gitmesh.repo.git.tree import changed_files
 from gitmesh.trust import canonical
@@ -154,7 +157,7 @@ class Controller(Struct, frozen=True):
         self.on_progress("resolving main")
         resolution, refusals = with_replayed_record(self._remote, remote_state).resolve()
         blocker = None if refusals else _main_blocker(remote_state)
-        files = {} if refusals or blocker else build_deploy_files(resolution, remote_state.tree.files)
+        files = {} if refusals or blocker else self._build_files(remote_state, resolution)
         by_nodes = find_reader_blocker(self._remote, remote_state, resolution.formats, files)
         if by_nodes:
             blocker, files = by_nodes, {}
@@ -180,6 +183,10 @@ class Controller(Struct, frozen=True):
         if by_nodes:
             return self._publish_renewal_only(remote_state, result, queue)
         return self._publish_approved(remote_state, result, bound_files(files), queue)
+
+    def _build_files(self, state: RemoteState, resolution: Resolution) -> Mapping[str, bytes]:
+        memo = self.cache / "inputs.json"
+        return update_deploy_files(resolution, state.tree.files, state.seen.files, memo, self.on_progress)
 
     def _publish_confirmations(self, remote_state: RemoteState) -> tuple[str, ...]:
         """Publish the confirmations that main may depend on before resolving it. Return the pushed refs.
@@ -406,14 +413,15 @@ class Controller(Struct, frozen=True):
         self, remote_state: RemoteState, head: Head, files: Mapping[str, bytes], rollout: Rollout | None
     ) -> bool:
         """Return whether `files` are deployed and no renewal, rollout step or confirmation is due."""
-        seen = {path: blob for path, blob in remote_state.seen.files.items() if path not in SIGNED_PATHS}
+        seen = filter_files(remote_state.seen.files, lambda path: path not in SIGNED_PATHS)
         deploy = head.deploy
         due = (
             not deploy.issued <= remote_state.time < deploy.issued + RENEW_AFTER
             or rollout != deploy.rollout
             or remote_state.confirmed != (deploy.confirmed or ())
         )
-        return seen == {**files, **remote_state.roots} and not due and not remote_state.restored
+        is_same = seen.entries == merge_files(files, remote_state.roots).entries
+        return is_same and not due and not remote_state.restored
 
     def _repair_refs(self, remote_state: RemoteState, head: Head, result: DeployResult) -> DeployResult:
         """Repair refs left inconsistent by an interrupted deploy, without signing a new deploy."""
@@ -449,9 +457,9 @@ class Controller(Struct, frozen=True):
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
-        complete = {**files, **remote_state.roots, **documents}
+        complete = merge_files(files, remote_state.roots, documents)
         # An oversized deploy of an earlier release is still renewed, or it would expire on every node.
-        is_renewal = files.items() <= remote_state.seen.files.items()
+        is_renewal = entries_of(files).items() <= entries_of(remote_state.seen.files).items()
         if oversized := describe_oversized(documents if is_renewal else complete):
             raise RepoError(oversized, SHRINK_HINT)
         if remote_state.head is not None:

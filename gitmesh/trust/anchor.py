@@ -25,7 +25,7 @@ def root_chain(files: Mapping[str, bytes]) -> tuple[TrustedRoot, ...]:
 
     The result is empty if root 1 is missing. Raises `VerificationError`.
     """
-    roots = {version: blob for path, blob in files.items() if (version := root_version_of(path))}
+    roots = {version: files[path] for path in files if (version := root_version_of(path))}
     chain: list[TrustedRoot] = []
     while (blob := roots.get(len(chain) + 1)) is not None:
         chain.append(next_root(chain[-1], blob) if chain else open_root(blob))

@@ -72,7 +72,7 @@ class Bundle(Struct, frozen=True):
             shard=files.get("shard.json"),
             slice=files.get("slice.json"),
             declaration=files.get("declaration.json"),
-            roots={version: blob for path, blob in files.items() if (version := root_version_of(path))},
+            roots={version: files[path] for path in files if (version := root_version_of(path))},
             files=files,
         )
 

@@ -43,6 +43,14 @@ def blob_ids_at(repo: Path, commits: Sequence[str], path: str) -> Iterator[str |
         yield header[0] if header[1:2] == ["blob"] else None
 
 
+def blob_sizes(repo: Path, blobs: Sequence[str]) -> Iterator[int]:
+    """Yield each blob's size in bytes. Raises `DamagedRepoError`, also if one is missing."""
+    for _, header in _cat_file_batch(repo, "--batch-check", blobs):
+        if header[1:2] != ["blob"]:
+            raise _incomplete_history_error(repo)
+        yield int(header[2])
+
+
 def files_at(repo: Path, object_names: Sequence[str]) -> Iterator[bytes | None]:
     """Yield the content of each `commit:path` or blob id, or None if absent. Raises `DamagedRepoError`."""
     for out, header in _cat_file_batch(repo, "--batch", object_names):

@@ -18,8 +18,9 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from gitmesh.core.model import size_limits
+from gitmesh.repo.git.history import blob_sizes
+from gitmesh.repo.git.lazy_files import LazyFiles, StoredFile, entries_of
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
-from gitmesh.repo.git.tree import blob_id
 
 if TYPE_CHECKING:
     from pygit2 import Oid, Repository
@@ -94,6 +95,21 @@ def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[s
         if total > size_limits.COMMIT:
             raise MalformedCommitError(f"commit {commit} contains more than {size_limits.COMMIT >> 20} MiB")
     return files
+
+
+def open_files(repo_path: Path, commit: str, limit: int) -> LazyFiles:
+    """Like `read_files`, but read each file on access, which may raise the same errors."""
+    store = _ObjectStore(repo_path)
+    blobs = dict(store.walk(commit))
+    sizes = list(blob_sizes(repo_path, list(blobs.values())))
+    if sum(sizes) > size_limits.COMMIT:
+        raise MalformedCommitError(f"commit {commit} contains more than {size_limits.COMMIT >> 20} MiB")
+    return LazyFiles(
+        {
+            path: StoredFile(blob, size, functools.partial(store.read, blob, _BLOB, limit, path))
+            for (path, blob), size in zip(blobs.items(), sizes, strict=True)
+        }
+    )
 
 
 def read_file(repo_path: Path, commit: str, path: str, limit: int = size_limits.FILE) -> bytes | None:
@@ -210,7 +226,7 @@ def _damaged_repo_error(path: Path, what: str, error: Exception | str) -> Damage
 
 def _nest_by_directory(files: Mapping[str, bytes]) -> dict[str, Any]:
     root: dict[str, Any] = {}
-    for path, content in files.items():
+    for path, content in entries_of(files).items():
         folder = root
         *folders, name = path.split("/")
         for part in folders:
@@ -223,9 +239,9 @@ def _write_tree(repo: Repository, folder: Mapping[str, Any]) -> Oid:
     builder = repo.TreeBuilder()
     for name, content in folder.items():
         if isinstance(content, bytes):
-            # Hashing a stored file here is several times faster than in libgit2.
-            known = blob_id(content)
-            builder.insert(name, known if repo.odb.exists(known) else repo.create_blob(content), _PLAIN)
+            builder.insert(name, repo.create_blob(content), _PLAIN)
+        elif isinstance(content, StoredFile):
+            builder.insert(name, content.id, _PLAIN)
         else:
             builder.insert(name, _write_tree(repo, content), _FOLDER)
     return builder.write()
