@@ -4,11 +4,13 @@
 const MAX_ROWS = 25;
 const OUTDATED_SECONDS = 15 * 60;
 const MAX_POLL_SECONDS = 10;
+const COPY_SECONDS = 15;
 const interval = Number(document.documentElement.dataset.interval);
 const expanded = new Set();
 const relative = new Intl.RelativeTimeFormat("en");
 const all = (selector, within = document) => [...within.querySelectorAll(selector)];
 const ageOf = (time) => Date.now() / 1000 - time.dataset.unix;
+let selectedAt = 0;
 
 function showAges() {
   for (const time of all("time")) {
@@ -71,8 +73,8 @@ async function poll(shown) {
   const html = await fetch(location.pathname, { signal: AbortSignal.timeout(30_000) })
     .then((response) => (response.ok ? response.text() : null))
     .catch(() => null);
-  // Wait while the reader is selecting text to copy.
-  if (html && html !== shown && getSelection().isCollapsed) replacePage((shown = html));
+  const isCopying = !getSelection().isCollapsed && Date.now() - selectedAt < COPY_SECONDS * 1000;
+  if (html && html !== shown && !isCopying) replacePage((shown = html));
   document.getElementById("disconnected").hidden = Boolean(html);
   schedulePoll(shown);
 }
@@ -81,6 +83,7 @@ function schedulePoll(shown) {
   setTimeout(poll, Math.min(interval, MAX_POLL_SECONDS) * 1000, shown);
 }
 
+document.onselectionchange = () => (selectedAt = Date.now());
 enhance();
 setInterval(showAges, 20_000);
 if (interval) schedulePoll();
