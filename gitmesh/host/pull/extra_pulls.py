@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.host.node.enrolment import SERVICE, START_PULL, TIMER, UNITS
+from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.units import description_lines
 
@@ -39,10 +39,18 @@ def schedule_extra_pulls(delay: int | None) -> None:
         if delay is None:
             return
         run("systemctl", "stop", f"{_UNIT_PREFIX}*")
-        properties = (*description_lines("the next pull"), ("After", SERVICE), ("LogLevelMax", "notice"))
-        script = f"sleep {delay}; systemctl --quiet is-active {TIMER} || exit 0; {START_PULL} --no-block"
+        # No shell script: systemd 252 garbles the semicolons of a transient unit when it reloads.
+        properties = (
+            *description_lines("the next pull"),
+            ("After", SERVICE),
+            ("PartOf", TIMER),
+            ("LogLevelMax", "notice"),
+            ("ExecCondition", f"systemctl --quiet is-active {TIMER}"),
+            ("ExecStartPre", f"-sleep {delay}"),
+            ("ExecStartPre", f"systemctl reset-failed {SERVICE}"),  # resets the start rate limit
+        )
         run(
             *("systemd-run", "--quiet", "--collect", "--no-block", f"--unit={_UNIT_PREFIX}{os.getpid()}"),
             *(f"--property={key}={value}" for key, value in properties),
-            *("sh", "-c", script),
+            *("systemctl", "start", "--no-block", SERVICE),
         )
