@@ -1,0 +1,137 @@
+"""Everyday changes on the quick start's machines, with the shipped timers.
+
+The tests share state and run in order. They print their durations, which mean something only on an idle host.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from tests.lab.lab import Lab
+from tests.lab.test_quick_start import (
+    LAPTOP,
+    SECOND,
+    SECOND_SITE,
+    SERVER,
+    SITE,
+    START,
+    boot_machines,
+    run_on_laptop,
+)
+from tests.real import PROJECT
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+MODULE = "modules/gitea/module.yaml"
+SYNC = "git push -q 2> /dev/null && gitmesh sync --wait 5 --format json > ~/synced.json"
+Timed = Callable[[str, str], None]
+_LOAD = PROJECT / "tests/lab/programs/request_load.py"
+
+
+@pytest.fixture(scope="module")
+def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+        run_on_laptop(made, f"{START} --yes")
+        run(made, "git config user.name operator && git config user.email operator@example.org")
+        yield made
+
+
+@pytest.fixture
+def timed(booted: Lab, capsys: pytest.CaptureFixture[str], record_property: Any) -> Timed:
+    def measure(name: str, line: str) -> None:
+        began = time.monotonic()
+        run(booted, line)
+        record_property(name, seconds := round(time.monotonic() - began, 1))
+        with capsys.disabled():
+            print(f"\n{name}: {seconds} s", file=sys.stderr)
+
+    return measure
+
+
+def run(booted: Lab, line: str) -> str:
+    return run_on_laptop(booted, f"cd example; {line}").said
+
+
+def last_sync(booted: Lab) -> Any:
+    return json.loads((booted[LAPTOP].home / "synced.json").read_text())
+
+
+def gitea_image(booted: Lab) -> str:
+    return str(re.findall(r"image: (\S+)", (booted[LAPTOP].home / MODULE).read_text())[0])
+
+
+def commit_variable(booted: Lab, node: str, name: str, value: str) -> None:
+    run(booted, f"gitmesh set gitea@{node} env.{name} {value} && git commit -qam 'Set {name}'")
+
+
+def test_add_with_a_cached_image(booted: Lab, timed: Timed) -> None:
+    booted[SERVER].shell(f"podman pull --quiet {gitea_image(booted)}")
+    timed("add gitea", "gitmesh add gitea --yes")
+    assert f"https://{SITE}" in run(booted, "gitmesh list")
+    assert "admin" in run(booted, """echo 'select name from "user"' | gitmesh exec gitea --db""")
+
+
+def test_sync_applies_a_variable(booted: Lab, timed: Timed) -> None:
+    commit_variable(booted, SERVER, "GREETING", "hello")
+    timed("git push && gitmesh sync", SYNC)
+    assert run(booted, "gitmesh exec gitea -- bash -c 'echo $GREETING'") == "hello\n"
+    restart = f"ssh root@{booted.addresses[SERVER]} systemctl restart example.gitea.gitea"
+    timed("the container's own restart", f"{restart} && curl -fsS https://{SITE}/api/healthz")
+
+
+def test_crash_loop_is_rolled_back(booted: Lab, timed: Timed) -> None:
+    commit_variable(
+        booted, SERVER, "GITEA__git__PATH", "/missing"
+    )  # the server exits, but the init job works
+    timed("sync of a crash loop", f"! ({SYNC})")
+    assert [each["reason"] for each in last_sync(booted)["status"]["causes"]] == ["rolled-back"]
+    assert "restart counter is at 3" in booted[SERVER].shell("journalctl --unit example.gitea.gitea")
+    run(booted, f"curl -fsS https://{SITE}/api/healthz && git revert --no-edit HEAD && {SYNC}")
+
+
+def test_image_update_fails_no_request(booted: Lab) -> None:
+    """One service is on the edge's node with podman 4, and one on another node with podman 5."""
+    run(booted, f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]}")
+    run(booted, f"git add -A && git commit -qm 'Add a node' && {SYNC}")
+    run(booted, f"gitmesh add gitea --node {SECOND} --yes")
+    old = gitea_image(booted)
+    tag = old.partition("@")[0].replace("1.25.3", "1.25.4")
+    booted[SERVER].shell(
+        f"podman create --name new {old} && podman commit -q --change LABEL=new=1 new {tag} && podman rm new "
+        f"&& podman push -q --digestfile ~/digest {tag} && podman rmi {tag}"
+    )
+    digest = booted[SERVER].shell("cat ~/digest")
+    run(booted, f"sed -i 's|{old}|{tag}@{digest}|' {MODULE} && git commit -qam 'Update Gitea'")
+    run(booted, f"python3 {_LOAD} '{SYNC}' https://{SITE}/ https://{SECOND_SITE}/ > ~/codes.json")
+    assert last_sync(booted)["result"] == "healthy"
+    for node in (SERVER, SECOND):
+        assert digest in booted[node].shell("podman ps --no-trunc --format '{{.Image}}'")
+    codes = json.loads((booted[LAPTOP].home / "codes.json").read_text())
+    print(f"responses: {codes}")
+    assert set(codes) == {"200"}
+
+
+def test_unreachable_node_blocks_nobody_and_catches_up_at_boot(booted: Lab) -> None:
+    # With the timer postponed, only the pull at boot and its follow-ups can apply the change.
+    drop_in = "/etc/systemd/system/gitmesh.timer.d"
+    booted[SECOND].shell(
+        f"mkdir {drop_in} && printf '[Timer]\\nOnCalendar=\\nOnActiveSec=1d\\n' > {drop_in}/late.conf"
+    )
+    booted[SECOND].cut_power()
+    for node in (SERVER, SECOND):
+        commit_variable(booted, node, "GREETING", "again")
+    run(booted, f"! ({SYNC})")
+    assert list(last_sync(booted)["unreachable"]) == [SECOND]
+    greeting = "gitmesh exec gitea@{} -- bash -c 'echo $GREETING'"
+    assert run(booted, greeting.format(SERVER)) == "again\n"
+    booted[SECOND].boot()
+    run(booted, "timeout 300 sh -c 'until gitmesh status --watch; do sleep 5; done'")
+    assert run(booted, greeting.format(SECOND)) == "again\n"
+    follow_ups = "systemctl list-units --no-legend gitmesh-follow-up-*"
+    booted[SECOND].shell(f"timeout 100 sh -c 'while {follow_ups} | grep .; do sleep 1; done'")
