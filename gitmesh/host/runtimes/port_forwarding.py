@@ -51,10 +51,15 @@ def reset_stranded_connections(ports: Iterable[Address]) -> None:
 
     podman 5 reserves a port before it adds the forwarding rules, and never reads a connection made in
     between. A forwarded connection ends in the container's namespace and is not affected.
+
+    The listener is closed with them. conntrack remembers each reset connection as not forwarded for ten
+    seconds, so a retry from the same source port would be stranded again.
     """
     for address, port in ports:
         with suppress(ContainerError):  # the container runs even if `ss` is missing
-            run("ss", "--kill", "--tcp", "--numeric", "state", "established", "src", f"[{address}]:{port}")
+            ss, source = ("ss", "--tcp", "--numeric", "--no-header"), ("src", f"[{address}]:{port}")
+            if run(*ss, "state", "established", *source).stdout:
+                run(*ss, "--kill", "state", "listening", "state", "established", *source)
 
 
 def firewall_drops(node: str, public: Sequence[str]) -> Iterator[Condition]:

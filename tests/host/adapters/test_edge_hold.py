@@ -138,6 +138,6 @@ def test_request_stranded_at_a_reserved_port_is_sent_again(site: Site) -> None:
         status = site.send("GET")
         assert select.select([listener], [], [], 10)[0]
         reset_stranded_connections([(ADDRESS, site.port)])
-        with listener.accept()[0], listener.accept()[0] as second:
+        with site.listen() as service, service.accept()[0] as second:
             respond(second)
             assert status.result() == 200
