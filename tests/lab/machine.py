@@ -197,6 +197,7 @@ class Machine:
         inside = ("nsenter", f"--net=/run/netns/{self.name}", "--")
         for verb in ("--flush", "--delete-chain"):
             self.enclosure.run(*inside, "iptables", "--table", "nat", verb)
+        self.enclosure.run(*inside, "nft", "delete", "table", "inet", "netavark", check=False)  # podman 5
 
     def _await_boot(self) -> None:
         output = ""
