@@ -10,9 +10,10 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.mesh_status import open_readable
-from gitmesh.app.nodes.sync_rounds import Round, sync_rounds
+from gitmesh.app.nodes.sync_rounds import Round, is_deployed, sync_rounds
 from gitmesh.app.status import expiry_error, filter_status, status_errors
-from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
+from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.model.condition import MAIN, Reason, Severity
 from gitmesh.report.causes import fold_causes, subject_node
 from gitmesh.report.overview import Overview, describe_cause
@@ -38,11 +39,15 @@ def sync_mesh(
     with status_errors(repo), closing(sync_rounds(checkout, names, minutes, on_waiting)) as rounds:
         for round_ in rounds:
             status = round_.status
-            if all(each.subject != MAIN for each in status.conditions):
+            if is_deployed(status):
                 filter_status(Overview(status, ()), names)  # a new service is unknown until it is deployed
                 if status.stale:
                     raise expiry_error(status)
             if outcome := outcome_of(round_):
+                if is_deployed(status) and status.commit != last_seen_commit(checkout.folder, MAIN):
+                    # Status takes main for deployed if it cannot inspect it. Raise that error instead.
+                    with fetch_origin_state(checkout.folder):
+                        pass
                 return outcome, round_
             if round_.main_is(Reason.AWAITS_DEPLOY) and not status.controller:
                 on_waiting("no node runs the controller, so CI or a git hook must deploy main")
