@@ -23,7 +23,7 @@ from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.pull.connection import keep_connected
-from gitmesh.host.pull.extra_pulls import follow_up_delay, schedule_extra_pulls
+from gitmesh.host.pull.extra_pulls import schedule_extra_pulls
 from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import GLANCE_FILE, save_glance
 from gitmesh.host.pull.local_node import LocalNode
@@ -70,8 +70,6 @@ def pull(
         if start_workers(installed, now, retry=retry):
             changes, result = result.new, once(retry=False, take_over=())
             result.new[:0] = (*changes, "continued a data transfer")
-    if timed and has_systemd(installed.root):
-        schedule_extra_pulls(follow_up_delay(result.conditions, now))
     return result
 
 
@@ -125,6 +123,8 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
     if has_systemd(node.installed.root):
         git_failed = newest is None or any(each.subject == "mailbox" for each in result.failed)
         keep_connected(node.root, node.installed, node.now, git_failed=git_failed)
+        if timed:
+            schedule_extra_pulls(node, newest, result)
     hub = hub_snapshot(node, newest, result, work.provided.provision) if newest and work else None
     if newest and work and files and fetched.documents and is_idle(node, newest, result, files, hub):
         remotes, runtime = fetched.documents.remotes, work.applied.runtime
