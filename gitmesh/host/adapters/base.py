@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, Protocol, runtime_checkable
 
@@ -272,11 +272,11 @@ class BatchAdapter(Adapter, Protocol):
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str]
-    ) -> Mapping[str, Exception | None]:
+    ) -> Mapping[str, Callable[[], None]]:
         """Ensure the resources of `consumers`, keep those of the identities `beside`, and remove the rest.
 
-        Return the error of `confirm`, or None, for each identity whose resource now exists. For the others,
-        `ensure` raises the reason.
+        For each identity whose resource now exists, return a function that runs the remaining checks of
+        `confirm`. For the others, `ensure` raises the reason.
         """
         ...
 

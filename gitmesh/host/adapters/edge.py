@@ -14,6 +14,7 @@ import ssl
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, TypeVar
 
 from cryptography import x509
@@ -105,10 +106,10 @@ class CaddyEdge:
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
-    ) -> Mapping[str, Exception | None]:
+    ) -> Mapping[str, Callable[[], None]]:
         """Route `consumers` and delete other managed routes, except those of the identities `beside`.
 
-        Return each routed site's certificate problem, or None. All changes are sent in one request.
+        Return each routed site's certificate check. All changes are sent in one request.
         """
         routes = {}
         for each in consumers:
@@ -116,16 +117,8 @@ class CaddyEdge:
                 routes[each.as_] = build_route(backend, each)
         others = route_owners(self._read_config(backend)[0]) - {each.as_ for each in consumers}.union(beside)
         port = self._update_routes(backend, routes, others)
-        done: dict[str, Exception | None] = dict.fromkeys(routes)
-        for each in consumers:
-            if each.as_ in routes:
-                try:
-                    self._check_certificate(backend, port, each)
-                except NotReadyError as pending:
-                    done[each.as_] = pending
-                except RejectedError as closed:  # the port is the same for all sites
-                    return dict.fromkeys(routes, closed)
-        return done
+        routed = (each for each in consumers if each.as_ in routes)
+        return {each.as_: partial(self._check_certificate, backend, port, each) for each in routed}
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or update the consumer's route. It has no answers: the mesh derives every field."""

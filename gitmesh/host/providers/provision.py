@@ -215,7 +215,7 @@ def provide(
                 if has_many and isinstance(adapter, ObservingAdapter) and id_ not in down:
                     at.serve_changed(adapter, serving, beside, before.checked)
                 else:
-                    at.serve_all(serving, beside)
+                    at.serve_all(serving, at.ensure_batch(serving, beside))
                 if at.unreachable:
                     provision_result.unreachable.add(id_)
     return provision_result
@@ -328,21 +328,27 @@ class _Provision(Struct):
         for each in serving:
             if each.consumer.as_ in unchanged and (last := each.before.confirms.get(each.consumer.to)):
                 self.provided.confirms[each.consumer.to] = replace(last, authenticated=None)
-        passed = self.serve_all(changed, {*beside, *(each.consumer.as_ for each in serving)})
+        done = self.ensure_batch(changed, {*beside, *(each.consumer.as_ for each in serving)})
+        tested = observation.observe(adapter, self.backend) if done else seen
+        passed = self.serve_all(changed, done)
         # A test proves nothing about a fingerprint that changed meanwhile, as it does in a repair.
-        after = observation.observe(adapter, self.backend) if passed else seen
+        after = observation.observe(adapter, self.backend) if passed else tested
         lingering = {each.as_ for each in self.inventory.lingering} if self.inventory else set()
-        stable = {as_ for as_ in passed & marks.keys() if seen[as_] == after.get(as_)} - lingering
-        self.provided.checked.update(marks[as_] for as_ in unchanged | stable)
+        stable = {as_ for as_ in passed & tested.keys() if tested[as_] == after.get(as_)} - lingering
+        self.provided.checked.update(
+            (marks[as_] for as_ in unchanged),
+            (each.check_mark(tested[each.consumer.as_]) for each in changed if each.consumer.as_ in stable),
+        )
         if self.inventory is not None and len(stable) == len(changed) and after == seen:
             self.provided.steady[self.id, self.contract] = (self.backend, fingerprint(self.inventory, seen))
         elif self.unreachable and self.inventory is None and self.id not in self.provided.busy:
             self.provided.steady[self.id, self.contract] = (self.backend, observation.DOWN)
 
-    def serve_all(self, serving: Sequence[_ProvisionedConsumer], beside: Collection[str]) -> set[str]:
+    def serve_all(
+        self, serving: Sequence[_ProvisionedConsumer], done: Mapping[str, Callable[[], None]]
+    ) -> set[str]:
         """Serve the consumers until the time limit, and return the identities that had nothing to report."""
-        done, passed = self._ensure_batch(serving, beside), set()
-        deadline = time.monotonic() + SERVE_SECONDS
+        deadline, passed = time.monotonic() + SERVE_SECONDS, set()
         if len(serving) > observation.MANY_CONSUMERS and not self.unreachable:
             serving = sorted(serving, key=lambda each: each.was_provisioned(each.value))  # new work first
         for number, each in enumerate(serving, 1):
@@ -355,9 +361,9 @@ class _Provision(Struct):
                 passed.add(each.consumer.as_)
         return passed
 
-    def _ensure_batch(
+    def ensure_batch(
         self, serving: Sequence[_ProvisionedConsumer], beside: Collection[str]
-    ) -> Mapping[str, Exception | None]:
+    ) -> Mapping[str, Callable[[], None]]:
         """Provision consumers in one batch and return the result of `ensure_all`; empty if impossible."""
         if not isinstance(self.adapter, BatchAdapter) or self.unreachable or self.admin_rejected:
             return {}
@@ -432,27 +438,27 @@ class _ProvisionedConsumer(Struct, frozen=True):
             (__version__, observed, observation.recheck_period(to, self.now), self.urgent),
             (self._resource_key(), self.provision.spec.options, self.consumer, self.secret),
             [(each.slot, each.version, each.phase) for each in values if each],
-            (self._stored_record(), self.before.confirms.get(to), self.before.answers.get(to)),
+            self.provision.provided.served.get(self._resource_key()) or self._stored_record(),
+            (self.before.confirms.get(to), self.before.answers.get(to)),
         )
 
-    def serve(self, done: Mapping[str, Exception | None]) -> bool:
+    def serve(self, done: Mapping[str, Callable[[], None]]) -> bool:
         """Create or confirm the resource and its credential, unless a batch has `done` so.
 
-        Return whether that succeeded without changing the consumer's record or confirmation. Errors are
+        Return whether that succeeded and leaves nothing for the next pull to change. Errors are
         recorded against this consumer, unless the whole backend is failing.
         """
         issued, consumer = self._is_issued(), self.for_adapter()
+        if consumer.as_ in done:
+            self.provision.provided.served[self._resource_key()] = self._new_record()
+        elif self.lacks_value():
+            return False
         try:
-            if consumer.as_ in done:
-                self.provision.provided.served[self._resource_key()] = self._new_record()
-                if error := done[consumer.as_]:
-                    raise error
-                return self._is_unchanged()
-            if self.lacks_value():
-                return False
             if self.provision.unreachable:
                 raise BackendDownError("the server did not respond earlier in this pull")
-            if issued:
+            if consumer.as_ in done:
+                done[consumer.as_]()
+            elif issued:
                 self._ensure_issued(consumer)
             elif self.value is None:
                 self._reconcile(consumer, None, None)
@@ -492,7 +498,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 )
                 self.provision.provided.confirms[consumer.to] = rejection
         else:
-            return self._is_unchanged()
+            return consumer.as_ in done or self._is_unchanged()
         return False
 
     def _is_unchanged(self) -> bool:

@@ -312,7 +312,8 @@ def test_route_is_not_ready_without_a_certificate(alone: EdgeBench) -> None:
     its.ensure(alone.backend, app, None)
     with pytest.raises(NotReadyError, match=f"the certificate of {app.asks['name']}"):
         its.confirm(alone.backend, app, None)
-    assert isinstance(its.ensure_all(alone.backend, [app])[app.as_], NotReadyError)
+    with pytest.raises(NotReadyError):
+        its.ensure_all(alone.backend, [app])[app.as_]()
 
 
 @pytest.mark.real
@@ -352,7 +353,8 @@ def test_route_with_expired_certificate_is_not_ready(alone: EdgeBench) -> None:
         "automation": {"policies": [{"issuers": [UNREACHABLE_CA]}]},
     }
     admin_request(alone, "POST", "/config/apps/tls", issued)
-    assert isinstance(its.ensure_all(alone.backend, [app])[app.as_], NotReadyError)
+    with pytest.raises(NotReadyError):
+        its.ensure_all(alone.backend, [app])[app.as_]()
     with pytest.raises(NotReadyError, match=f"the certificate of {name} .* 2020-04-01"):
         its.confirm(alone.backend, app, None)
 
