@@ -143,14 +143,14 @@ class HubMesh:
     def pull(self, node: str) -> Any:
         return self.gitmesh("pull", "--root", self.root(node))
 
-    def settle_hub(self, quiet_pulls: int = 1) -> Any:
-        """Pull on the hub until `quiet_pulls` in a row change nothing, and return the last result."""
-        quiet = 0
+    def settle_hub(self) -> Any:
+        """Pull on the hub until it changes nothing and no more waits end, and return the last result."""
+        waiting = 0
         for _ in range(_MAX_PULLS):
             result = self.pull(HUB)
-            quiet = 0 if result["changed"] else quiet + 1
-            if quiet == quiet_pulls:
+            if not result["changed"] and len(result["waiting"]) in (0, waiting):
                 return result
+            waiting = len(result["waiting"])
         raise BenchmarkError(f"the hub is still changing after {_MAX_PULLS} pulls: {result['summary']}")
 
     def simulate_others(self, count: int | None = None) -> None:
