@@ -73,7 +73,9 @@ def why_unavailable() -> str:
 
 
 def inspect_images(
-    images: Iterable[str], registries: Mapping[str, Registry]
+    images: Iterable[str],
+    registries: Mapping[str, Registry],
+    progress: Callable[[str], None] = lambda text: None,
 ) -> tuple[dict[str, RemoteImage], dict[str, str]]:
     """Inspect images in parallel, and return (images, error messages), both keyed by full name."""
 
@@ -87,7 +89,10 @@ def inspect_images(
     if why := why_unavailable():
         return {}, dict.fromkeys(names, why)
     with ThreadPoolExecutor(MAX_PARALLEL_QUERIES) as pool:
-        found = dict(zip(names, pool.map(answer, names), strict=True))
+        found: dict[str, RemoteImage | str] = {}
+        for name, result in zip(names, pool.map(answer, names), strict=True):
+            found[name] = result
+            progress(f"looked up {len(found)} of {len(names)} images")
     seen = {name: each for name, each in found.items() if isinstance(each, RemoteImage)}
     return seen, {name: each for name, each in found.items() if isinstance(each, str)}
 

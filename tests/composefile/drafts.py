@@ -84,7 +84,7 @@ def refusals_for(of: ModuleDraft, **assignment: Any) -> list[str]:
 def run_import(folder: Path, *options: str) -> Result:
     """Import `folder` as `app@athens` into `folder/mesh`, which is created from the template if needed."""
 
-    def inspect(names: Iterable[str], _registries: object) -> tuple[dict[str, RemoteImage], dict[str, str]]:
+    def inspect(names: Iterable[str], *_: object) -> tuple[dict[str, RemoteImage], dict[str, str]]:
         return {name: AnyImageRegistry().get(name) for name in names}, {}
 
     mesh = folder / "mesh"

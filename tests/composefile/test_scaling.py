@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.composefile.common.substrings import SubstringDict
+from gitmesh.repo.yaml.validate import check
 from tests.composefile.drafts import run_import
 
 pytestmark = pytest.mark.integration
@@ -61,3 +62,16 @@ def test_the_substring_index_agrees_with_a_direct_search(count):
     for text in ("", "499", "x1234x", "late 300"):
         assert index.keys_in(text) == [key for key in index if key in text]
         index["late"] = None
+
+
+def test_rejecting_unpinned_images_is_linear():
+    """Without a registry, every imported image lacks a digest and violates the schema."""
+
+    def calls(size: int) -> int:
+        module = {"module": "shop", "containers": {f"s{each}": {"image": "a/b:1"} for each in range(size)}}
+        with cProfile.Profile() as profile:
+            assert check("module", "module.yaml", module)
+        return sum(each.callcount for each in profile.getstats())
+
+    _, small, large = map(calls, (1, 50, 250))
+    assert large <= 6 * small

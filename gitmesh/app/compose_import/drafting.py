@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from gitmesh.app.compose_import.result import NothingImportedError
@@ -63,7 +63,13 @@ def existing_module_files(checkout: Checkout, module: str, project: Project) -> 
 
 
 def draft_for_mesh(
-    project: Project, module: str, node: str | None, checkout: Checkout, existing: Mapping[str, bytes]
+    project: Project,
+    module: str,
+    node: str | None,
+    checkout: Checkout,
+    existing: Mapping[str, bytes],
+    *,
+    progress: Callable[[str], None],
 ) -> ModuleDraft:
     """Look up the images, draft the module and carry over the previous import.
 
@@ -71,7 +77,9 @@ def draft_for_mesh(
     route's port would be lost.
     """
     names = [name for service in project.services.values() if (name := image_of(service))]
-    images, why = inspect_images(names, with_logins(checkout).registries)
+    progress("looking up images")
+    images, why = inspect_images(names, with_logins(checkout).registries, progress)
+    progress("converting the services")
     before = previous_draft(existing.get(IMPORT_RECORD, b""))
     current = read("module.yaml", existing.get("module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None

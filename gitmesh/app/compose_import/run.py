@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -45,6 +45,7 @@ def import_compose(
     profiles: Iterable[str] = (),
     dry_run: bool = False,
     confirmed: bool = False,
+    progress: Callable[[str], None] = lambda text: None,
 ) -> ImportResult:
     """Convert Compose `files` into the module `name`, optionally assign it to `node`, and write the files.
 
@@ -53,6 +54,7 @@ def import_compose(
     checkout = checkout.require_settings()
     if node is not None:
         check_node_exists(checkout.mesh, node)
+    progress("reading the Compose files")
     project = load_project(files, profiles)
     module = to_module_name(name or project.name)
     if name is not None and name != module:
@@ -66,7 +68,8 @@ def import_compose(
         raise CommandError(f"modules/{module}/{why}")
     if why := missing_env_file(project, existing.get(IMPORT_RECORD, b"")):
         raise CommandError(f"{why}; modules/{module} was not changed")
-    draft = draft_for_mesh(project, module, node, checkout, existing)
+    draft = draft_for_mesh(project, module, node, checkout, existing, progress=progress)
+    progress("checking the module")
     note_unread_files(files, project, draft.ledger)
     if not draft.module["containers"] and "jobs" not in draft.module:
         raise no_services_error(draft.ledger)

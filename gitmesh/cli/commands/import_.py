@@ -16,6 +16,7 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import is_proposing
 from gitmesh.cli.output.import_result import print_failure, print_json, print_text
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import log_periodically, progress_line
 from gitmesh.cli.pr_option import pr_option
 from gitmesh.composefile.common.ledger import Disposition
 
@@ -67,15 +68,18 @@ def compose(
                 "review the module with --dry-run, then pass --yes"
             )
         try:
-            result = import_compose(
-                open_to_edit(repo),
-                files,
-                name=name,
-                node=node,
-                profiles=profiles,
-                dry_run=dry_run,
-                confirmed=yes,
-            )
+            checkout = open_to_edit(repo)
+            with progress_line(log_periodically()) as progress:
+                result = import_compose(
+                    checkout,
+                    files,
+                    name=name,
+                    node=node,
+                    profiles=profiles,
+                    dry_run=dry_run,
+                    confirmed=yes,
+                    progress=progress,
+                )
         except NothingImportedError as error:
             print_failure(error, form)
             sys.exit(1)

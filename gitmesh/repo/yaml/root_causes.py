@@ -33,9 +33,12 @@ def root_violations(errors: Iterable[Violation], value: Json) -> tuple[list[Viol
     invalid_maps = {
         _key_path(each): STRANGE for each in errors if _key_path(each) and _has_only_unknown_keys(each)
     }
-    prefixes = {_key_path(each)[:length] for each in errors for length in range(1, len(_key_path(each)))}
+    below: dict[Keys, list[Violation]] = {}
+    for each in errors:
+        for length in range(1, len(path := _key_path(each))):
+            below.setdefault(path[:length], []).append(each)
     invalid_maps |= {
-        keys: SHIFTED for keys in prefixes if _looks_misindented(value_at(value, keys), keys, errors)
+        keys: SHIFTED for keys in below if _looks_misindented(value_at(value, keys), keys, below[keys])
     }
     outermost = {
         keys: message for keys, message in invalid_maps.items() if not _is_under_any(keys[:-1], invalid_maps)
@@ -100,11 +103,8 @@ def _has_only_unknown_keys(error: Violation) -> bool:
     )
 
 
-def _looks_misindented(value: Json, keys: Keys, errors: Sequence[Violation]) -> bool:
+def _looks_misindented(value: Json, keys: Keys, below: Sequence[Violation]) -> bool:
     """Return whether over two thirds of a map's entries, and at least two, have the wrong structure."""
-    below = [
-        each for each in errors if _key_path(each)[: len(keys)] == keys and len(_key_path(each)) > len(keys)
-    ]
     misshapen = {_key_path(each)[len(keys)] for each in below if _is_structure_error(each)}
     return isinstance(value, Mapping) and len(misshapen) > 1 and 3 * len(misshapen) > 2 * len(value)
 

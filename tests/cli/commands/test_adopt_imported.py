@@ -27,7 +27,7 @@ WEB = "web: {image: a/b:1, volumes: ['data:/data']}"
 def mesh(tmp_path_factory, monkeypatch):
     tmp_path = tmp_path_factory.mktemp("composefile")
 
-    def ask(names, _mirrors):
+    def ask(names, *_):
         return dict.fromkeys(names, RemoteImage(f"sha256:{'0' * 64}", "")), {}
 
     monkeypatch.setattr("gitmesh.app.compose_import.drafting.inspect_images", ask)

@@ -236,7 +236,7 @@ def test_server_password_moves_from_env_file_to_file(mesh, monkeypatch):
     image = RemoteImage(f"sha256:{'0' * 64}", config={"Entrypoint": ["start"]})
     monkeypatch.setattr(
         "gitmesh.app.compose_import.drafting.inspect_images",
-        lambda names, _: (dict.fromkeys(names, image), {}),
+        lambda names, *_: (dict.fromkeys(names, image), {}),
     )
     output = gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh).output
     assert "env-file" not in file.read_text() and "keeps the old definition" not in output
@@ -301,7 +301,7 @@ def test_an_image_that_its_node_cannot_run_is_left_out(mesh, monkeypatch, arch, 
     seen = RemoteImage(f"sha256:{'0' * 64}", architectures=("amd64",))
     monkeypatch.setattr(
         "gitmesh.app.compose_import.drafting.inspect_images",
-        lambda names, _: (dict.fromkeys(names, seen), {}),
+        lambda names, *_: (dict.fromkeys(names, seen), {}),
     )
     node = mesh / "nodes/athens.yaml"
     node.write_bytes(put(node.read_bytes(), ["machine", "arch"], arch))

@@ -298,17 +298,17 @@ def test_env_file_does_not_override_sufficient_defaults(mesh):
 def test_image_settings_survive_registry_outage(mesh, monkeypatch, image):
     web, asking = f"web: {{image: '{image}'}}", "gitmesh.app.compose_import.drafting.inspect_images"
     seen = RemoteImage(f"sha256:{'0' * 64}", "ann")
-    monkeypatch.setattr(asking, lambda names, _: (dict.fromkeys(names, seen), {}))
+    monkeypatch.setattr(asking, lambda names, *_: (dict.fromkeys(names, seen), {}))
     reimport_services(mesh, web)
     before = read_module(mesh)
-    monkeypatch.setattr(asking, lambda names, _: ({}, dict.fromkeys(names, "no network")))
+    monkeypatch.setattr(asking, lambda names, *_: ({}, dict.fromkeys(names, "no network")))
     assert "no network" in reimport_services(mesh, web)
     assert read_module(mesh) == before
 
 
 def test_an_image_that_was_never_looked_up_does_not_hold_up_an_import(mesh, monkeypatch):
     asking = "gitmesh.app.compose_import.drafting.inspect_images"
-    monkeypatch.setattr(asking, lambda names, _: ({}, dict.fromkeys(names, "no network")))
+    monkeypatch.setattr(asking, lambda names, *_: ({}, dict.fromkeys(names, "no network")))
     reimport_services(mesh, "web: {image: a/b:1, user: ann}")
     reimport_services(mesh, "web: {image: a/b:1}")
     assert "user" not in read_module(mesh)["containers"]["web"]
