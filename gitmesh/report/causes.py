@@ -87,6 +87,11 @@ def subject_node(subject: str) -> str:
     return subject.rpartition("@")[2]
 
 
+def without_node(text: str, node: str) -> str:
+    """Return `text` without the node's name, for comparing messages across nodes."""
+    return re.sub(rf"\b{re.escape(node)}\b", "", text) if node in text else text
+
+
 def causes_of(status: MeshStatus) -> list[Cause]:
     """Return the mesh's root causes, with failures before waits."""
     found = list(dict.fromkeys(_collect_conditions(status)))
@@ -112,7 +117,7 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
     for each in causes:
         condition = each.condition
         node = subject_node(condition.subject)
-        words = re.sub(rf"\b{re.escape(node)}\b|\b[\d.:-]{{5,}}\b", "", condition.message)
+        words = re.sub(r"\b[\d.:-]{5,}\b", "", without_node(condition.message, node))
         is_rollout = condition.reason in ROLLOUT_REASONS and node == condition.subject
         if is_rollout or GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
             words = f"{condition.subject}: {condition.message}"
@@ -354,10 +359,11 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
     ]
     named = {root.subject, *(each.consumer for each in broken_uses)}
     waiting = [each.subject for each in follow if each.reason in _WAITS and each.subject not in named]
+    broken_pairs = {(each.consumer, each.provider) for each in broken_uses}
     sites = [
         each.on
         for each in follow
-        if each.reason in _UNREACHABLE and each.on and not _is_about_any_use(each, broken_uses)
+        if each.reason in _UNREACHABLE and each.on and (each.subject, each.on) not in broken_pairs
     ]
     sites = [each for each in sites if each not in named]
     effects = list(describe_losses(broken_uses))
@@ -375,8 +381,3 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
 def _breaks_remote_consumer(use: Use) -> bool:
     """Return whether losing the provider's node breaks a consumer on another node."""
     return (use.needed or use.route) and subject_node(use.consumer) != subject_node(use.provider)
-
-
-def _is_about_any_use(unreached: Condition, uses: Iterable[Use]) -> bool:
-    """Return whether the condition's subject and target are the consumer and provider of a use."""
-    return any((each.consumer, each.provider) == (unreached.subject, unreached.on) for each in uses)

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Mapping
 
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.report.locations import locate_refusals
 from gitmesh.report.safe import safe
 from gitmesh.report.terminal import render as as_text
 from gitmesh.report.terminal import summary
@@ -24,12 +23,12 @@ def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
     refusals = tuple(refusals)
     if not refusals:
         return ""
-    text, _, _ = as_text(refusals, files, colour=False).rpartition("\n\n")
+    text, _, _ = as_text(refusals, files, colour=False, verbose=True).rpartition("\n\n")
     body, omitted = _truncate(text)
     fence = fence_for(body)
     codes = dict.fromkeys(each.code.value for each in refusals)
     more = ", ".join(f"`gitmesh explain {code}`" for code in codes)
-    heading = summary(locate_refusals(refusals, files))
+    heading = summary(refusals)
     rest = f"{omitted} more; run `gitmesh check` to see them\n\n" if omitted else ""
     return f"**gitmesh:** {heading}\n\n{fence}text\n{body}\n{fence}\n\n{rest}More: {more}\n"
 

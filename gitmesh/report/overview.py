@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import groupby
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,14 +23,14 @@ from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import status as by_node
 from gitmesh.report.backups import backup_summary
-from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node
+from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node, without_node
 from gitmesh.report.hint import Hint
 from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.safe import safe
 from gitmesh.report.ssh_commands import Ssh, hint_with_ssh, with_ssh
 from gitmesh.report.stages import stage_lines
 from gitmesh.report.status import APPLIED, MeshStatus, NodeStatus, collapse_remarks
-from gitmesh.report.wording import join_with_and, pluralize, short_time
+from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize, short_time
 
 _LOGS = Hint("gitmesh logs {subject}")
 _DOCTOR = Hint("gitmesh doctor", "{node}")
@@ -99,6 +101,7 @@ _AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
 _BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
 _MAX_NOTES = 20
 """The limit for a whole mesh. The status of a single node shows all its notes."""
+_EXAMPLES = 3
 _INDENT = " " * 9
 _EMBEDDED_COMMAND = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
 
@@ -278,13 +281,27 @@ def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[
 # --- the whole mesh ------------------------------------------------------------------------------------
 
 
-def render(overview: Overview, ssh: Ssh | None = None) -> str:
+def _summarised_cause_lines(overview: Overview, ssh: Ssh | None) -> Iterator[str]:
+    """Yield the causes, merged across nodes. If many have the same reason, show a few and count the rest."""
+    folded = fold_causes(overview.causes)
+    for (severity, reason), group in groupby(folded, attrgetter("condition.severity", "condition.reason")):
+        causes = list(group)
+        shown = _EXAMPLES if len(causes) > MANY_NODES else len(causes)
+        yield from (line for each in causes[:shown] for line in _cause_lines(each, overview.status, ssh))
+        if rest := [name for each in causes[shown:] for name in (each.condition.subject, *each.alike)]:
+            yield f"{severity:<8} {len(rest)} more with the reason {reason}: {join_with_and(rest)}"
+            yield f"{_INDENT}to list them: gitmesh status --verbose"
+
+
+def render(overview: Overview, ssh: Ssh | None = None, *, verbose: bool = False) -> str:
     """Render the overview as terminal-safe text (F6), wrapping commands for nodes in `ssh`."""
     status = overview.status
-    causes = [line for each in fold_causes(overview.causes) for line in _cause_lines(each, status, ssh)]
+    every_cause = (line for each in overview.causes for line in _cause_lines(each, status, ssh))
+    causes = list(every_cause if verbose else _summarised_cause_lines(overview, ssh))
+    lists_nodes = verbose or overview.narrowed
     notes = [f"warning  {each}" for each in status.warnings if each not in status.redundant_warnings]
-    notes += [] if overview.narrowed else _note_lines(status.nodes)
-    rest = list(by_node.node_lines(status, ssh)) if overview.narrowed else _healthy_lines(overview)
+    notes += [] if lists_nodes else _note_lines(status.nodes)
+    rest = list(by_node.node_lines(status, ssh)) if lists_nodes else _healthy_lines(overview)
     parts = (
         [f"{status.mesh}: {overview.summary}"],
         causes,
@@ -303,7 +320,7 @@ def _note_lines(nodes: Sequence[NodeStatus]) -> list[str]:
         ]
         notes += [f"{node.node}: {each}" for each in collapse_remarks(node.notes)]
         for each in notes:
-            alike.setdefault(re.sub(rf"\b{re.escape(node.node)}\b", "", each), []).append((node.node, each))
+            alike.setdefault(without_node(each, node.node), []).append((node.node, each))
     lines = [
         f"note     {first}" + (f" (the same on {join_with_and(node for node, _ in rest)})" if rest else "")
         for (_, first), *rest in alike.values()
@@ -353,7 +370,8 @@ def _deploy_line(overview: Overview) -> str:
 
 def _describe_subset(subset: Sequence[str], nodes: Sequence[str]) -> str:
     """Describe a subset of `nodes` by listing its members or the exceptions, whichever is shorter."""
-    others = [each for each in nodes if each not in set(subset)]
+    members = set(subset)
+    others = [each for each in nodes if each not in members]
     if not subset:
         return "no node"
     if not others and len(nodes) > 1:

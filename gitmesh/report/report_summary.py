@@ -209,6 +209,8 @@ def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
 def _orphan_remarks(report: Report, record: Record) -> Iterator[str]:
     """Yield a remark for each directory or resource on the node that no assignment owns."""
     orphans = {id_: each for id_, each in record.orphans.items() if each.node == report.node}
+    if not orphans and not report.orphans:
+        return  # the rest reads the whole record
     writes = {
         entry.as_: old
         for entry in record.assignments.values()

@@ -23,18 +23,18 @@ def running_rotations(
     """Yield the progress of each running rotation. `indexes` and `roles` are by node, then secret."""
     entries = {secret: entry for of in indexes.values() for secret, entry in of.items()}
     by_name = {each.node: each for each in nodes}
+    appliers: dict[str, set[str]] = {}
+    for node, by_secret in roles.items():
+        for secret, role in by_secret.items():
+            if role in (SecretRole.APPLY, SecretRole.OWN):
+                appliers.setdefault(secret, set()).add(node)
     for secret, entry in sorted(entries.items()):
         first = entry.phase == Phase.ENSURE and entry.next is None
         if first or entry.phase not in AWAITED_ACTIONS:
             continue
         phase = Phase(entry.phase)
         reader = node_of(secret)
-        appliers = {
-            node
-            for node, by_secret in roles.items()
-            if by_secret.get(secret) in (SecretRole.APPLY, SecretRole.OWN)
-        }
-        awaited = {reader} if phase in (Phase.MOVE, Phase.BACK) else appliers
+        awaited = {reader} if phase in (Phase.MOVE, Phase.BACK) else appliers.get(secret, set())
         waits_on = {node: _delay_reason(by_name.get(node), secret, now) for node in sorted(awaited)}
         silent = any(each in by_name and by_name[each].silent for each in awaited)
         yield RotationProgress(secret, phase, entry.since or 0, waits_on, silent)

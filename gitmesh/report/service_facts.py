@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct, field
 
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.resolve.uniqueness import normalise_name
 
@@ -18,7 +18,7 @@ class ServiceFacts(Struct, frozen=True):
     images: Mapping[str, str] = field(default_factory=dict)
 
 
-def service_facts(declarations: Iterable[Declaration]) -> dict[str, ServiceFacts]:
+def service_facts(declarations: Iterable[DeclarationOutline]) -> dict[str, ServiceFacts]:
     """Return the facts of each assignment, by ID."""
     specs = {id_: spec for each in declarations for id_, spec in each.assignments.items()}
     urls: dict[str, list[str]] = {}

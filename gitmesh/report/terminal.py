@@ -2,54 +2,77 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report.locations import LocatedRefusal, SourceLocation, locate_refusals
 from gitmesh.report.safe import safe
-from gitmesh.report.wording import pluralize
+from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 
 _ANSI_COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34}
+_EXAMPLES = 5
 DEFAULT_EFFECT = "nothing is deployed"
 """The consequence of a refused commit, shown in the summary line."""
 
 
 def render(
-    refusals: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool, effect: str = DEFAULT_EFFECT
+    refusals: Iterable[Refusal],
+    files: Mapping[str, bytes],
+    *,
+    colour: bool,
+    effect: str = DEFAULT_EFFECT,
+    verbose: bool = False,
 ) -> str:
     """Render each refusal with its locations and fixes, then a summary. Return "" if there are none.
 
     `files` is the checked content, and `effect` states what the refusals block. The output is deterministic
     (B10, B22).
     """
-    found = locate_refusals(refusals, files)
+    found = list(refusals)
     if not found:
         return ""
-    blocks = ["\n".join(_refusal_lines(each, colour)) for each in found]
+    blocks = _blocks(found, files, "refused", colour=colour, verbose=verbose)
     return "\n\n".join([*blocks, summary(found, effect)]) + "\n"
 
 
-def render_warnings(warnings: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool) -> str:
+def render_warnings(
+    warnings: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool, verbose: bool = False
+) -> str:
     """Render warnings like refusals, each after a blank line and without a summary."""
-    blocks = (
-        "\n".join(_refusal_lines(each, colour, "warning", "yellow"))
-        for each in locate_refusals(warnings, files)
-    )
+    blocks = _blocks(list(warnings), files, "warning", colour=colour, verbose=verbose)
     return "".join(f"\n{each}\n" for each in blocks)
 
 
-def summary(found: tuple[LocatedRefusal, ...], effect: str = DEFAULT_EFFECT) -> str:
+def _blocks(
+    refusals: Sequence[Refusal], files: Mapping[str, bytes], word: str, *, colour: bool, verbose: bool
+) -> Iterator[str]:
+    """Yield a paragraph per refusal. If many share a code, show a few that differ and count the rest."""
+    counts, shown = Counter(each.code for each in refusals), []
+    messages, omitted = defaultdict[str, set[str]](set), defaultdict[str, list[str]](list)
+    for each in refusals:
+        seen = messages[each.code]
+        if verbose or counts[each.code] <= MANY_NODES or (each.message not in seen and len(seen) < _EXAMPLES):
+            seen.add(each.message)
+            shown.append(each)
+        else:
+            omitted[each.code].append(each.subject)
+    yield from ("\n".join(_refusal_lines(each, colour, word)) for each in locate_refusals(shown, files))
+    for code, subjects in omitted.items():
+        names = safe(join_with_and(subjects))
+        yield f"{word}[{code}]: {len(subjects)} more, for {names}\n  = to list them: gitmesh check --verbose"
+
+
+def summary(found: Sequence[Refusal], effect: str = DEFAULT_EFFECT) -> str:
     """Return the line that counts the refusals and their files, and states their `effect`."""
-    files = {each.place.file for each in found if each.place is not None}
+    files = {each.at.file for each in found if each.at.file}
     where = f" in {pluralize(len(files), 'file')}" if files else ""
     answered = "it is fixed" if len(found) == 1 else "they are fixed"
     return f"{pluralize(len(found), 'refusal')}{where}; {effect} until {answered}"
 
 
-def _refusal_lines(
-    found: LocatedRefusal, colour: bool, word: str = "refused", tone: str = "red"
-) -> Iterator[str]:
-    refusal = found.refusal
+def _refusal_lines(found: LocatedRefusal, colour: bool, word: str) -> Iterator[str]:
+    refusal, tone = found.refusal, "yellow" if word == "warning" else "red"
     head = _colourise(f"{word}[{refusal.code.value}]", colour, fg=tone, bold=True)
     yield f"{head}: {_colourise(f'{safe(refusal.subject)}: {safe(refusal.message)}', colour, bold=True)}"
     places = [each for each in (found.place, *found.related) if each is not None]

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.record import Record
 from gitmesh.report.wording import join_with_and
 
@@ -25,7 +26,7 @@ class Use(Struct, frozen=True):
     route: bool = False
 
 
-def uses_of(declarations: Iterable[Declaration], record: Record) -> tuple[Use, ...]:
+def uses_of(declarations: Iterable[Declaration | DeclarationOutline], record: Record) -> tuple[Use, ...]:
     """Return all dependencies except those on the vault, which running services do not need."""
     specs = {id_: spec for each in declarations for id_, spec in each.assignments.items()}
     routes = {
@@ -35,11 +36,12 @@ def uses_of(declarations: Iterable[Declaration], record: Record) -> tuple[Use, .
         if provision.adapter == "edge"
         for consumer in provision.consumers
     }
+    vault = record.holders.get("mesh-vault")
     return tuple(
         Use(id_, name, provider, provider in specs[id_].needs, f"{id_}.{name}" in routes)
         for id_ in sorted(specs)
         for name, provider in sorted(record.of(id_).providers.items())
-        if provider != record.holders.get("mesh-vault")
+        if provider != vault
     )
 
 

@@ -6,9 +6,12 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import TypeVar
 
+import msgspec
+
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.network import NETWORK_PATH, Network, with_network, without_network
@@ -23,6 +26,7 @@ from gitmesh.trust.parts import (
     join_document,
     require_file,
     split_document,
+    verified_parts,
     without_parts,
 )
 
@@ -63,6 +67,19 @@ def read_declaration(blob: bytes, files: Mapping[str, bytes] = NONE, folder: str
 def read_declaration_index(blob: bytes) -> Declaration:
     """Decode a declaration without its parts and the network. Raises like `read_declaration`."""
     return _decode(Declaration, without_parts(_parse(blob, "declaration")), "declaration")
+
+
+def read_outline(blob: bytes, files: Mapping[str, bytes], folder: str) -> DeclarationOutline:
+    """Decode the outline of an approved declaration and its parts. Raises like `read_declaration`."""
+    try:
+        outline = msgspec.json.decode(blob, type=DeclarationOutline)
+        for part in verified_parts(DECLARATION, blob, files, folder).values():
+            for id_, spec in msgspec.json.decode(part, type=DeclarationOutline).assignments.items():
+                for contract, provision in spec.provides.items():
+                    outline.assignments[id_].provides[contract].consumers.extend(provision.consumers)
+    except (msgspec.DecodeError, ValueError, KeyError, RecursionError):
+        raise VerificationError(VerificationReason.MALFORMED, "the declaration is malformed") from None
+    return outline
 
 
 @lru_cache(maxsize=2)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cached_property
 from typing import Annotated
 
 from msgspec import Struct
@@ -14,15 +15,19 @@ from gitmesh.trust.keys import Algorithm, InvalidKeyError, PublicKey
 from gitmesh.trust.sshsig import SshKey, verifying_key
 
 
-class Matches(Struct, frozen=True):
+class Matches(Struct, frozen=True, dict=True):
     """A constraint that a whole string matches `pattern`, in ASCII mode."""
 
     pattern: str
     what: str
 
+    @cached_property
+    def _compiled(self) -> re.Pattern[str]:
+        return re.compile(self.pattern, re.ASCII)
+
     def check(self, value: Json) -> str | None:
         """Return None if all of `value` matches the pattern, otherwise a description of valid values."""
-        return None if re.fullmatch(self.pattern, value, re.ASCII) else self.what
+        return None if self._compiled.fullmatch(value) else self.what
 
 
 class AtLeast(Struct, frozen=True):

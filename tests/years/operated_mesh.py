@@ -89,6 +89,7 @@ class OperatedMesh:
             patch.setattr("time.time", lambda: float(self.world.now))
             # The fake ssh addresses nodes by name.
             patch.setattr("gitmesh.app.nodes.access.route_to", lambda node, _: Route(node))
+            patch.setattr("gitmesh.app.nodes.access.route_in", lambda _, node: Route(node))
             result = CliRunner().invoke(cli, arguments)
         self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{result.output}")
         if result.exit_code not in expect:

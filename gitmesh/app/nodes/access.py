@@ -187,10 +187,13 @@ def ssh_settings(host: str) -> dict[str, str]:
 
 def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
     """Return a cached function that maps a node to the prefix for running a command there as root."""
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    clone = cache(lambda: open_mesh(repo) if repo or in_a_clone() else None)
 
     @cache
     def ssh(node: str) -> str:
-        route = route_to(node, repo)
+        route = route_in(None if node == this_node(Path("/")) else clone(), node)
         if route.host == HERE:
             return "sudo sh -c" if os.geteuid() else "sh -c"
         # A bare node name may log in as a sudo user, and sudo cannot prompt inside a pipeline.

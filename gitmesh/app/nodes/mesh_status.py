@@ -17,15 +17,16 @@ from gitmesh.app.log import warn
 from gitmesh.app.nodes.lost_history import lost_history_warnings
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
 from gitmesh.app.nodes.unpublished import check_unpublished
-from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
+from gitmesh.app.workspace.fetch_cache import with_fetch_cache
 from gitmesh.app.workspace.local_git import clone_origin_url, remote_branch_files
-from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access, scratch_repo
+from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
-from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.content import approved_record, approved_slice
@@ -33,7 +34,7 @@ from gitmesh.deploy.remote_state import Origin, deployed_root, last_valid_head, 
 from gitmesh.deploy.run import merge_approves
 from gitmesh.deploy.secret_history import DeployHistory
 from gitmesh.repo.git.approved_commit import approved_commit
-from gitmesh.repo.git.objects import MalformedCommitError, read_files
+from gitmesh.repo.git.objects import read_commits, read_files
 from gitmesh.repo.git.run import Access, RemoteError, RepoError
 from gitmesh.repo.git.transport import fetch, without_credentials
 from gitmesh.report.expiry import Expiry, first_expired, stages_within
@@ -53,7 +54,9 @@ from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStat
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
 from gitmesh.trust.applied import is_applied
+from gitmesh.trust.canonical import digest
 from gitmesh.trust.counters import Counters
+from gitmesh.trust.declaration_bytes import read_outline
 from gitmesh.trust.documents import MOVED_REF, NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.vault_index import VaultIndex
@@ -113,14 +116,27 @@ class PublishedMesh(Struct, frozen=True, dict=True):
         """Return the names of the nodes on the deploy branch."""
         return {path.split("/")[1] for path in self.branch if path.startswith("nodes/")}
 
-    def indexes(self) -> Iterator[tuple[Slice, VaultIndex | None]]:
-        """Yield each approved slice with its vault index: None if missing, invalid or the node is revoked."""
+    def outlines(self) -> dict[str, DeclarationOutline]:
+        """Return the outlines of the declarations that match their approved digests, by node."""
+        found = {}
         for slice_ in filter(None, map(self.slice, sorted(self.nodes()))):
-            index = None
+            folder = f"nodes/{slice_.node}/"
+            blob = self.branch.get(f"{folder}declaration.json", b"")
+            if digest(blob) == slice_.declaration_sha256:
+                with suppress(VerificationError):
+                    found[slice_.node] = read_outline(blob, self.branch, folder)
+        return found
+
+    @cached_property
+    def indexes(self) -> dict[str, VaultIndex | None]:
+        """The vault index of each unrevoked node, or None if it has none. Invalid ones are left out."""
+        found = {}
+        for slice_ in filter(None, map(self.slice, sorted(self.nodes()))):
             if slice_.state is not NodeState.REVOKED:
                 with suppress(VerificationError):  # reported under its node
-                    index = read_vault_index(slice_, self.head, self.mail.get(f"sealed/{slice_.node}", {}))
-            yield slice_, index
+                    sealed = self.mail.get(f"sealed/{slice_.node}", {})
+                    found[slice_.node] = read_vault_index(slice_, self.head, sealed)
+        return found
 
     def reports(self, nodes: Collection[str]) -> dict[str, Report]:
         """Return the verified reports of the unrevoked `nodes`."""
@@ -132,13 +148,11 @@ class PublishedMesh(Struct, frozen=True, dict=True):
                     found[node] = verify_report(blob, slice_, self.head.trusted.root.mesh)[0]
         return found
 
-    def answers(self, node: str) -> dict[str, bytes]:
-        """Return the unverified answer documents sent to `node`, by providing node."""
-        suffix = f"/{node}"
+    def answers(self, slice_: Slice) -> dict[str, bytes]:
+        """Return the unverified answer documents from the node's current providers, by providing node."""
+        refs = {node: f"answers/{node}/{slice_.node}" for node in slice_.answers_from}
         return {
-            ref.split("/")[1]: files.get("answers.json", b"")
-            for ref, files in self.mail.items()
-            if ref.startswith("answers/") and ref.endswith(suffix)
+            node: self.mail[ref].get("answers.json", b"") for node, ref in refs.items() if ref in self.mail
         }
 
 
@@ -187,7 +201,11 @@ def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool)
     origin = clone_origin_url(checkout.folder) or mesh.origin
     mailbox = origin if mesh.mailbox == mesh.origin else mesh.mailbox
     access = operator_access(checkout.folder, credentials)
-    return _verify_published(checkout, *_fetch_refs(origin, mailbox if mail else "", mesh.branch, access))
+    fetched = with_fetch_cache(
+        checkout.folder,
+        lambda cache: _fetch_refs(cache, origin, mailbox if mail else "", mesh.branch, access),
+    )
+    return _verify_published(checkout, *fetched)
 
 
 def _verify_published(
@@ -209,38 +227,31 @@ def _verify_published(
 
 
 def _fetch_refs(
-    origin: str, mailbox: str, branch: str, access: Access
+    cache: Path, origin: str, mailbox: str, branch: str, access: Access
 ) -> tuple[Files, str, dict[str, Files]]:
     """Return the deploy branch's files, main's commit, and the files of each mailbox ref.
 
     An empty `mailbox` is skipped. Raises `RepoError`, and `CommandError` before the first deployment.
     """
-    with scratch_repo() as cache:
-        ref = f"refs/heads/{branch}"
-        tips = fetch(cache, origin, [ref, _MAIN, MOVED_REF], access=access, newest=True)
-        if mailbox and MOVED_REF in tips:  # reports would be compared with an outdated deployment
-            raise moved_origin_error(cache, tips[MOVED_REF])
-        if ref not in tips:
-            shown = without_credentials(origin)
-            raise CommandError(
-                f"{shown} has no branch `{branch}`: the mesh is not deployed yet, or the branch was deleted",
-                "gitmesh deploy",
-            )
-        kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
-        refs = fetch(cache, mailbox, kinds, access=access) if mailbox else {}
-        mail = {
-            name.removeprefix("refs/gitmesh/"): _read_mailbox_files(cache, commit)
-            for name, commit in refs.items()
-        }
-        return read_files(cache, tips[ref], size_limits.RECORD), tips.get(_MAIN, ""), mail
+    ref = f"refs/heads/{branch}"
+    tips = fetch(cache, origin, [ref, _MAIN, MOVED_REF], access=access, newest=True)
+    if mailbox and MOVED_REF in tips:  # reports would be compared with an outdated deployment
+        raise moved_origin_error(cache, tips[MOVED_REF])
+    if ref not in tips:
+        shown = without_credentials(origin)
+        raise CommandError(
+            f"{shown} has no branch `{branch}`: the mesh is not deployed yet, or the branch was deleted",
+            "gitmesh deploy",
+        )
+    kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
+    refs = fetch(cache, mailbox, kinds, access=access) if mailbox else {}
+    mail = _read_mailbox(cache, refs)
+    return read_files(cache, tips[ref], size_limits.RECORD), tips.get(_MAIN, ""), mail
 
 
-def _read_mailbox_files(cache: Path, commit: str) -> Files:
-    """Return the files of a mailbox commit, or no files if the commit is malformed."""
-    try:
-        return read_files(cache, commit)
-    except MalformedCommitError:
-        return {}
+def _read_mailbox(cache: Path, refs: Mapping[str, str]) -> dict[str, Files]:
+    names = (name.removeprefix("refs/gitmesh/") for name in refs)
+    return dict(zip(names, read_commits(cache, refs.values()), strict=True))
 
 
 def fetch_remarks(checkout: Checkout) -> list[str]:
@@ -251,7 +262,9 @@ def fetch_remarks(checkout: Checkout) -> list[str]:
 
 def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
     """Fetch the mesh's current status. Raises `CommandError`, `VerificationError` and `RepoError`."""
-    return status_of(fetch_with_reports(repo, credentials), credentials)
+    settings = open_settings(repo)
+    checkout = open_readable(repo) if settings.mesh.broken or not settings.mesh.id else settings
+    return status_of(_fetch_verified(checkout, credentials, mail=True), credentials)
 
 
 def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:
@@ -265,7 +278,7 @@ def status_of(published: PublishedMesh, credentials: Path | None) -> MeshStatus:
         published.checkout.mesh,
         published.head,
         published.now,
-        published.declarations(),
+        published.outlines(),
     )
     nodes = _node_statuses(published, declared)
     revoked = [each.node for each in nodes if each.note == REVOKED]
@@ -327,7 +340,7 @@ def collect_node_statuses(origin: Origin) -> MeshStatus:
         raise RepoError("the mesh is not deployed yet")
     mailbox = origin.url if mesh.mailbox == mesh.origin else mesh.mailbox
     refs = fetch(cache, mailbox, ["refs/gitmesh/report/*"], access=origin.access)
-    mail = {name.removeprefix("refs/gitmesh/"): _read_mailbox_files(cache, at) for name, at in refs.items()}
+    mail = _read_mailbox(cache, refs)
     checkout = Checkout(
         folder=cache,
         files=state.tree.files,
@@ -346,7 +359,7 @@ def collect_node_statuses(origin: Origin) -> MeshStatus:
         mail=mail,
         now=origin.now,
     )
-    declared = published.declarations()
+    declared = published.outlines()
     return MeshStatus(
         mesh=mesh.name,
         seq=head.deploy.seq,
@@ -359,11 +372,22 @@ def collect_node_statuses(origin: Origin) -> MeshStatus:
     )
 
 
-def _node_statuses(published: PublishedMesh, declared: Mapping[str, Declaration]) -> Sequence[NodeStatus]:
-    known = published.checkout.mesh.nodes
-    names = sorted({*known, *published.nodes()})
-    nodes = [_node_status(name, known.get(name), declared.get(name), published) for name in names]
+def _node_statuses(
+    published: PublishedMesh, declared: Mapping[str, DeclarationOutline]
+) -> Sequence[NodeStatus]:
+    names = sorted({*published.checkout.mesh.nodes, *published.nodes()})
+    staggered = _reports_are_staggered(published, declared)
+    nodes = [_node_status(name, declared.get(name), published, staggered) for name in names]
     return with_neighbour_reports(with_provider_reports(nodes), published.now)
+
+
+def _reports_are_staggered(published: PublishedMesh, nodes: Collection[str]) -> bool:
+    """Return whether nodes stagger their reports. Any declaration has all hosts, so read a small one."""
+    by_size = sorted(nodes, key=lambda node: len(published.branch[f"nodes/{node}/declaration.json"]))
+    for slice_ in filter(None, map(published.slice, by_size)):
+        with suppress(VerificationError):
+            return is_staggered(published.declaration(slice_).hosts)
+    return False
 
 
 def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str]:
@@ -384,7 +408,7 @@ def _exposed_credentials(
     origin = open_origin(published.checkout.folder, None, credentials, published.now, restored=False)
     with origin.lock():
         main = origin.fetch_state(readers=False)
-    indexes = [index for _, index in published.indexes() if index is not None]
+    indexes = list(filter(None, published.indexes.values()))
     return list(find_exposed_credentials(DeployHistory(main), resolution or main.resolve()[0], indexes))
 
 
@@ -392,11 +416,9 @@ def _rotations(
     published: PublishedMesh, nodes: Sequence[NodeStatus], exposed: Collection[str]
 ) -> tuple[RotationProgress, ...]:
     """Return the rotations in progress, according to the vault's indexes."""
-    indexes, roles = {}, {}
-    for of, index in published.indexes():
-        roles[of.node] = {secret: each.role for secret, each in of.secrets.items()}
-        if index is not None:
-            indexes[of.node] = index.secrets
+    indexes = {node: index.secrets for node, index in published.indexes.items() if index}
+    slices = filter(None, map(published.slice, published.nodes()))
+    roles = {of.node: {secret: each.role for secret, each in of.secrets.items()} for of in slices}
     return tuple(
         replace(each, leaves=published.record.of(of).leaving.get(name, ""), exposed=each.secret in exposed)
         for each in running_rotations(indexes, roles, nodes, published.now)
@@ -427,10 +449,10 @@ def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
 
 
 def _node_status(
-    name: str, known: Node | None, declaration: Declaration | None, published: PublishedMesh
+    name: str, declaration: DeclarationOutline | None, published: PublishedMesh, staggered: bool
 ) -> NodeStatus:
-    """Return a node's status from its slice and report. `known` is its definition in the clone, if any."""
-    slice_ = published.slice(name)
+    """Return a node's status from its slice and report."""
+    slice_, known = published.slice(name), published.checkout.mesh.nodes.get(name)
     if slice_ is None:
         enrolled = known is not None and known.keys is not None
         note = "not deployed yet" if enrolled else "has not enrolled"
@@ -440,7 +462,6 @@ def _node_status(
     if slice_.state is NodeState.REVOKED:
         return _revoked_status(name, assignments, known is not None and known.enrol is not None)
     baseline = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
-    baseline = _with_missing_inputs(baseline, slice_, declaration, published)
     blob = published.mail.get(f"report/{name}", {}).get("report.json")
     silent, is_renamed = "has not reported yet", known is not None and known.was is not None
     if is_renamed:
@@ -457,9 +478,10 @@ def _node_status(
     if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
         # This report dates from when the name was removed. The node has since been given that name again.
         return _unreported_status(baseline, silent, silent, slice_, published)
-    return _reported_status(
-        report, slice_, baseline, published, declaration is not None and is_staggered(declaration.hosts)
-    )
+    # The report lists the node's waits, so its full declaration is needed only to describe invalid inputs.
+    if declaration is None or name not in published.indexes or published.answers(slice_):
+        baseline = _with_missing_inputs(baseline, slice_, published)
+    return _reported_status(report, slice_, baseline, published, staggered)
 
 
 def _unreported_status(
@@ -469,7 +491,7 @@ def _unreported_status(
     pause = active_pause(None, slice_, published.now)
     waits = Condition(node.node, Reason.NODE_UNREPORTED, message, since=published.head.approval.issued)
     return replace(
-        node,
+        _with_missing_inputs(node, slice_, published),
         note=note,
         conditions=[pause_condition(node.node, pause) if pause else escalate_overdue(waits, published.now)],
     )
@@ -501,17 +523,15 @@ def _revoked_status(name: str, assignments: Sequence[str], replaced: bool) -> No
     )
 
 
-def _with_missing_inputs(
-    node: NodeStatus, slice_: Slice, declaration: Declaration | None, published: PublishedMesh
-) -> NodeStatus:
+def _with_missing_inputs(node: NodeStatus, slice_: Slice, published: PublishedMesh) -> NodeStatus:
     """Add the secrets and answers that the node still needs, and notes on those that fail verification."""
     try:
-        declaration = declaration or published.declaration(slice_)
+        declaration = published.declaration(slice_)
     except VerificationError as refused:
         return replace(node, notes=(refused.message,))
     sealed = published.mail.get(f"sealed/{slice_.node}", {})
     waits, errors = find_missing_inputs(
-        declaration, slice_, published.head, sealed, published.answers(slice_.node)
+        declaration, slice_, published.head, sealed, published.answers(slice_)
     )
     why: dict[str, list[str]] = {}
     waits_on = {}

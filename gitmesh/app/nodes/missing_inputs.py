@@ -36,8 +36,7 @@ def find_missing_inputs(
     except VerificationError as refused:
         errors.append(f"vault: {refused.message}")
     fields: dict[str, Mapping[str, object]] = {}
-    # Former providers' answers remain in the mailbox and are ignored.
-    for node in sorted(answers.keys() & slice_.answers_from.keys()):
+    for node in sorted(answers):
         try:
             document = _verify_answers(slice_, head, node, answers[node])
         except VerificationError as refused:

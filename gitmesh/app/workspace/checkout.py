@@ -18,7 +18,7 @@ from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
-from gitmesh.repo.git.tree import open_staged, open_tree, unmerged_files
+from gitmesh.repo.git.tree import open_staged, open_tree, open_working_tree, unmerged_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
@@ -149,6 +149,21 @@ def open_mesh(
     if revision is None and not quiet:
         report_unreadable_files(checkout)
     return checkout
+
+
+def open_settings(repo: Path | None) -> Checkout:
+    """Open only the working tree's settings, nodes, requests and trust roots. Raises like `open_mesh`.
+
+    The result has no services, refusals or record, which take most of the time in a large mesh.
+    """
+    folder = _find_mesh_folder(repo, None)
+    tree = open_working_tree(
+        folder, ("assignments", "spreads", "values", "modules", "contracts", "catalogue")
+    )
+    mesh, _ = load(tree.files, unread=tree.refusals)
+    return Checkout(
+        folder=folder, files=tree.files, commit=None, mesh=mesh, refused=(), record=EMPTY, where=""
+    )
 
 
 def report_unreadable_files(checkout: Checkout) -> None:

@@ -93,10 +93,12 @@ def _lint_text(found: LintResult, files: Mapping[str, bytes]) -> str:
     lines = [_exemption_line(each, files) for each in found.counted]
     lines += [f"{kind}: {count}" for kind, count in found.counts.items()]
     listed = "".join(f"{line}\n" for line in lines)
-    listed += terminal.render_warnings(found.warnings, files, colour=colour)
+    listed += terminal.render_warnings(found.warnings, files, colour=colour, verbose=True)
     if not found.refusals:
         return f"{listed}clean\n"
-    refused = terminal.render(found.refusals, files, colour=colour, effect="the catalogue is not clean")
+    refused = terminal.render(
+        found.refusals, files, colour=colour, verbose=True, effect="the catalogue is not clean"
+    )
     return f"{listed}\n{refused}"
 
 

@@ -10,7 +10,7 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.git_hints import with_revert_fixes
-from gitmesh.cli.options import make_format_option, repo_option
+from gitmesh.cli.options import make_format_option, repo_option, verbose_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.refusal import Refusal
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 @repo_option
 @click.option("--revision", metavar="REV", help="Commit, branch or tag to check. Default: the working tree.")
 @click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
+@verbose_option
 @make_format_option(
     "text",
     "json",
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     "workflow annotations and a job summary. The json format includes fixes that a script can "
     "apply.",
 )
-def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> None:
+def check(repo: Path | None, revision: str | None, staged: bool, verbose: bool, form: str) -> None:
     """Validate the mesh and report every problem.
 
     No keys or secrets are needed. Allocated ports, providers and identities are kept: they are read from
@@ -62,19 +63,19 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     else:
         warnings = checked.warnings(working_tree=revision is None and not staged)
     if refusals:
-        click.echo(_render_refused(checkout, refusals, warnings, form), nl=False)
+        click.echo(_render_refused(checkout, refusals, warnings, form, verbose), nl=False)
     else:
         click.echo(_render_resolved(checkout, checked.resolution, warnings, form), nl=False)
     if warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 
-        print_warnings(warnings, checkout.files)
+        print_warnings(warnings, checkout.files, verbose=verbose)
     if refusals:
         sys.exit(3)
 
 
 def _render_refused(
-    checkout: Checkout, refusals: tuple[Refusal, ...], warnings: tuple[Refusal, ...], form: str
+    checkout: Checkout, refusals: tuple[Refusal, ...], warnings: tuple[Refusal, ...], form: str, verbose: bool
 ) -> str:
     from gitmesh.cli.output.job_summary import append_job_summary
     from gitmesh.report import github, sarif, terminal
@@ -92,7 +93,9 @@ def _render_refused(
         case "markdown":
             return _markdown_comment(checkout, refusals)
         case _:
-            text = terminal.render(refusals, checkout.files, colour=supports_colour(sys.stdout))
+            text = terminal.render(
+                refusals, checkout.files, colour=supports_colour(sys.stdout), verbose=verbose
+            )
             return f"{text}record: {checkout.where}\n"
 
 

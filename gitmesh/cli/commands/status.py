@@ -13,7 +13,7 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.options import credentials_option, format_option, repo_option, verbose_option
 from gitmesh.cli.output.terminal import command_errors
 
 if TYPE_CHECKING:
@@ -38,11 +38,13 @@ _POLL_SECONDS = 10
     type=click.Path(path_type=Path, dir_okay=False),
     help="Send changes since the last run to the webhooks in mesh.yaml. FILE stores the state between runs.",
 )
+@verbose_option
 @credentials_option
 @format_option
 def status(
     names: Sequence[str],
     watch: bool,
+    verbose: bool,
     repo: Path | None,
     memory: Path | None,
     credentials: Path | None,
@@ -77,10 +79,12 @@ def status(
             overview = filter_status(overview, names) if names else overview
         except UsageError as error:
             _fail(error, form)
-        text = render(overview, ssh)
-        if (news := render(overview.without_ages(), ssh) if watch else text) != shown:
-            document = json.dumps(as_json(overview) | (_error_json(stale) if stale else {})) + "\n"
-            click.echo(document if form == "json" else "\n" * bool(shown) + text, nl=False)
+        news = render(overview.without_ages(), ssh, verbose=verbose) if watch else ""
+        if not watch or news != shown:
+            if form == "json":
+                click.echo(json.dumps(as_json(overview) | (_error_json(stale) if stale else {})))
+            else:
+                click.echo("\n" * bool(shown) + render(overview, ssh, verbose=verbose), nl=False)
         shown = news
         if stale and form != "json":
             raise stale

@@ -38,6 +38,12 @@ def exit_refused(
     sys.exit(3)
 
 
-def print_warnings(warnings: tuple[Refusal, ...], files: Mapping[str, bytes]) -> None:
+def print_warnings(
+    warnings: tuple[Refusal, ...], files: Mapping[str, bytes], *, verbose: bool = False
+) -> None:
     """Print warnings with their source lines on standard error."""
-    click.echo(render_warnings(warnings, files, colour=supports_colour(sys.stderr)), nl=False, err=True)
+    click.echo(
+        render_warnings(warnings, files, verbose=verbose, colour=supports_colour(sys.stderr)),
+        nl=False,
+        err=True,
+    )

@@ -86,7 +86,20 @@ def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[s
     Raises `MalformedCommitError` for irregular or oversized files, `DamagedRepoError` for missing or broken
     objects.
     """
+    return _read_files(_ObjectStore(repo_path), commit, limit)
+
+
+def read_commits(repo_path: Path, commits: Iterable[str]) -> Iterator[dict[str, bytes]]:
+    """Like `read_files` for many commits, opening the repository once. A malformed commit has no files."""
     store = _ObjectStore(repo_path)
+    for commit in commits:
+        try:
+            yield _read_files(store, commit, None)
+        except MalformedCommitError:
+            yield {}
+
+
+def _read_files(store: _ObjectStore, commit: str, limit: int | None) -> dict[str, bytes]:
     files: dict[str, bytes] = {}
     total, limit = 0, size_limits.FILE if limit is None else limit
     for path, blob in store.walk(commit):

@@ -12,7 +12,7 @@ import re
 import shlex
 import stat
 import subprocess
-from collections.abc import Container, Iterable, Iterator, Mapping, Set
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import IO
 
@@ -69,6 +69,11 @@ def open_tree(path: Path, revision: str | None = None, known: Iterable[bytes] = 
     commit = _resolve_commit(path, revision)
     _prefetch_partial_clone(path, commit)
     return _read_entries(path, _list_commit(path, commit), commit, known)
+
+
+def open_working_tree(path: Path, without: Collection[str]) -> Tree:
+    """Read the working tree except the directories in `without`. Raises `RepoError`."""
+    return _WorkingTreeReader(without).read(path)
 
 
 def open_staged(path: Path) -> Tree:
@@ -153,7 +158,8 @@ def _read_entries(
 class _WorkingTreeReader:
     """A working tree reader that uses descriptors, so links cannot be followed or swapped in."""
 
-    def __init__(self) -> None:
+    def __init__(self, without: Collection[str] = ()) -> None:
+        self.without = without
         self.files: dict[str, bytes] = {}
         self.entries: list[TreeEntry] = []
         self.total = 0
@@ -193,7 +199,7 @@ class _WorkingTreeReader:
 
     def _read_entry(self, folder: int, name: str, entry: TreeEntry) -> None:
         verdict = classify_path(entry.path, entry.shape)
-        if verdict is PathMeaning.FOLDER:
+        if verdict is PathMeaning.FOLDER and entry.path not in self.without:
             self.entries.append(entry)
             flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
             self._read_folder(os.open(name, flags, dir_fd=folder), f"{entry.path}/")

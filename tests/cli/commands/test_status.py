@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import re
 import time
@@ -14,6 +15,7 @@ import jsonschema
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.nodes.mesh_status import fetch_with_reports
 from gitmesh.assets import asset
 from gitmesh.report.expiry import Expiry
 from gitmesh.report.status import MeshStatus, NodeStatus, group_remarks, node_lines
@@ -384,3 +386,21 @@ def test_remarks_are_grouped_and_deduplicated() -> None:
         {"a@n": ["skipped: x", "y"]},
         ["b@n: z", "all: well"],
     )
+
+
+def test_fetch_cache_never_changes_the_result(world: World) -> None:
+    def fetched():
+        published = fetch_with_reports(world.mesh, None)
+        return published.branch, published.mail
+
+    first, cache = fetched(), world.mesh / ".git/gitmesh/status.git"
+    assert fetched() == first
+    with cache.with_suffix(".lock").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert fetched() == first
+    for file in cache.glob("objects/*/*"):
+        file.unlink()
+        file.touch()
+    assert fetched() == fetched() == first
+    git(world.mesh, "push", "origin", ":refs/gitmesh/report/athens")
+    assert first[1].keys() - fetched()[1].keys() == {"report/athens"}

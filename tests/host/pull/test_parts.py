@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
-from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.nodes.mesh_status import collect_status, fetch_published
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.fsops import RootDir
@@ -12,6 +13,8 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.base import hosts_path
 from gitmesh.host.runtimes.podman import with_quadlet
+from gitmesh.report.service_facts import service_facts
+from gitmesh.report.uses import uses_of
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import node_ref, shard_ref
 from gitmesh.trust.errors import VerificationReason
@@ -123,3 +126,14 @@ def test_only_wireguard_nodes_must_report_a_new_network(
     world.pull("athens")
     assert (world.refs(report_ref("athens")) != report) == wireguard
     assert is_current()
+
+
+def test_outlines_agree_with_full_declarations(world: World) -> None:
+    published = fetch_published(world.mesh, None)
+    full = published.declarations()
+    outlines = published.outlines().values()
+    assert service_facts(outlines) == service_facts(full.values())
+    assert uses_of(outlines, published.record) == uses_of(full.values(), published.record)
+    part = next(path for path in published.branch if "/declaration/" in path)
+    altered = msgspec.structs.replace(published, branch={**published.branch, part: b"{}"})
+    assert full.keys() - altered.outlines().keys() == {part.split("/")[1]}

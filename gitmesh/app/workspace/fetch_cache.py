@@ -1,0 +1,46 @@
+"""Keep a repository for read-only commands in the clone, so that they download only what changed."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+from gitmesh.app.workspace.local_git import state_folder
+from gitmesh.app.workspace.origin import scratch_repo
+from gitmesh.repo.git.run import RemoteError, RepoError
+from gitmesh.repo.git.transport import init_bare, rebuild
+
+_Result = TypeVar("_Result")
+
+
+def with_fetch_cache(clone: Path, read: Callable[[Path], _Result]) -> _Result:
+    """Call `read` with a bare repository to fetch into, and return its result.
+
+    A temporary repository is used if the clone's is busy, read-only, damaged or belongs to another user.
+    """
+    state = state_folder(clone)
+    try:
+        if state is not None and state.parent.stat().st_uid == os.geteuid():
+            return _read_locked(state / "status.git", read)
+    except RemoteError:
+        raise
+    except (OSError, RepoError):
+        pass
+    with scratch_repo() as cache:
+        return read(cache)
+
+
+def _read_locked(cache: Path, read: Callable[[Path], _Result]) -> _Result:
+    cache.parent.mkdir(exist_ok=True)
+    with cache.with_suffix(".lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        try:
+            init_bare(cache)
+            return read(cache)
+        except RepoError as error:
+            if not isinstance(error, RemoteError):
+                rebuild(cache)
+            raise

@@ -1,0 +1,35 @@
+"""The few fields of a declaration that the mesh's status needs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct, field
+
+from gitmesh.core.model.mesh import Json
+
+
+class ContainerOutline(Struct, frozen=True):
+    image: str = ""
+
+
+class ConsumerOutline(Struct, frozen=True):
+    to: str
+    asks: Mapping[str, Json] = field(default_factory=dict)
+
+
+class ProvisionOutline(Struct, frozen=True):
+    adapter: str | None = None
+    consumers: list[ConsumerOutline] = field(default_factory=list)
+
+
+class AssignmentOutline(Struct, frozen=True):
+    containers: Mapping[str, ContainerOutline] = field(default_factory=dict)
+    provides: Mapping[str, ProvisionOutline] = field(default_factory=dict)
+    needs: tuple[str, ...] = ()
+
+
+class DeclarationOutline(Struct, frozen=True):
+    """A declaration or one of its parts. The decoder skips all other keys, which is most of the work."""
+
+    assignments: Mapping[str, AssignmentOutline] = field(default_factory=dict)
