@@ -15,7 +15,6 @@ from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.outbox import load_outbox, mailbox_ref
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.runtimes.units import description_lines
 from gitmesh.trust.root import is_vault
 
@@ -35,7 +34,7 @@ def follow_up_delay(conditions: Iterable[Condition], now: int) -> int | None:
     return min((each for each in delays if each <= _MAX_DELAY_SECONDS), default=None)
 
 
-def _has_confirmed_to_own_vault(node: LocalNode, newest: OpenedBundle | None) -> bool:
+def has_confirmed_to_own_vault(node: LocalNode, newest: OpenedBundle | None) -> bool:
     """Return whether this pull confirmed a login, which the local vault relays only in the next pull."""
     if newest is None or not is_vault(newest.verified.trusted.root, node.name):
         return False
@@ -43,10 +42,8 @@ def _has_confirmed_to_own_vault(node: LocalNode, newest: OpenedBundle | None) ->
     return sent.pushed and sent.when == node.now
 
 
-def schedule_extra_pulls(node: LocalNode, newest: OpenedBundle | None, result: PullResult) -> None:
-    """Ensure a pull at boot, and a follow-up if `result` needs one. On errors, the timer still pulls."""
-    must_relay = result.changed and _has_confirmed_to_own_vault(node, newest)
-    delay = 1 if must_relay else follow_up_delay(result.conditions, node.now)
+def schedule_extra_pulls(delay: int | None) -> None:
+    """Ensure a pull at boot, and one `delay` seconds after this one. On errors, the timer still pulls."""
     with suppress(ContainerError):
         if not os.path.lexists(f"/{UNITS}/{TIMER}.wants/{SERVICE}"):
             # OnBootSec would be postponed by the timer's random delay.

@@ -23,7 +23,7 @@ from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.pull.connection import keep_connected
-from gitmesh.host.pull.extra_pulls import schedule_extra_pulls
+from gitmesh.host.pull.extra_pulls import follow_up_delay, has_confirmed_to_own_vault, schedule_extra_pulls
 from gitmesh.host.pull.follow_remotes import follow_remotes
 from gitmesh.host.pull.glance import GLANCE_FILE, save_glance
 from gitmesh.host.pull.local_node import LocalNode
@@ -124,7 +124,8 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
         git_failed = newest is None or any(each.subject == "mailbox" for each in result.failed)
         keep_connected(node.root, node.installed, node.now, git_failed=git_failed)
         if timed:
-            schedule_extra_pulls(node, newest, result)
+            must_relay = result.changed and has_confirmed_to_own_vault(node, newest)
+            schedule_extra_pulls(1 if must_relay else follow_up_delay(result.conditions, node.now))
     hub = hub_snapshot(node, newest, result, work.provided.provision) if newest and work else None
     if newest and work and files and fetched.documents and is_idle(node, newest, result, files, hub):
         remotes, runtime = fetched.documents.remotes, work.applied.runtime
