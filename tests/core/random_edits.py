@@ -59,12 +59,15 @@ def initial_mesh(random: Random) -> Documents:
         found[f"assignments/{node}/{name}.yaml"] = {"place": {}}
     for path in ("modules/mail/module.yaml", "values/mail.yaml", "handed/relay.yaml"):
         found[path] = case_file("one-handed-value-for-many-nodes", path)
-    found["mesh.yaml"] = base["mesh.yaml"] + b"gitmesh: '0.3.0'\n"
+    found["mesh.yaml"] = (
+        base["mesh.yaml"] + b"gitmesh: '0.3.0'\nrollout: {first: canary, then: [big], healthy: 10m}\n"
+    )
     if random.random() < 0.5:
         found["mesh.yaml"] += b"backup: {url: 'rest:https://backup.example.org/hellas'}\n"
         found["handed/backup-storage.yaml"] = found["handed/relay.yaml"]
     found |= {f"nodes/n{number}.yaml": node_file(number) for number in range(11)}
     found |= {f"assignments/n{number}/app.yaml": app_file(random) for number in range(4, 10)}
+    found["nodes/n4.yaml"]["labels"] = ["canary", "big"]
     return found | {"assignments/n9/mail.yaml": {"uses": []}, "rotations.yaml": {}}
 
 
@@ -122,8 +125,7 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
         "revoke": lambda: toggle(node, "state", "revoked"),
     }
     action = random.choice([*edits, "assign", "unassign", "move", "pin", "purge"])
-    if server in files:
-        edits[action]()
+    edits[action]()
     return action
 
 

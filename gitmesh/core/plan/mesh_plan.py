@@ -12,6 +12,7 @@ from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
+from gitmesh.core.declare.network import build_network
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,
@@ -166,17 +167,9 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
 
 def _affected_parts(old: Resolution, new: Resolution) -> tuple[Resolution, Resolution]:
     """Return both resolutions without the nodes whose plan is certain to be empty."""
+    if build_network(old.mesh).peers != build_network(new.mesh).peers:
+        return old, new  # a plan lists a changed peer under every node
     nodes = affected_nodes(digest_inputs(old), digest_inputs(new))
-    before, after = (
-        {
-            name: (each.keys, each.address, each.endpoint, each.state)
-            for name, each in mesh.nodes.items()
-            if each.wireguard
-        }
-        for mesh in (old.mesh, new.mesh)
-    )
-    if before != after:  # a plan lists a changed peer under every node
-        return old, new
     return select_nodes(old, nodes), select_nodes(new, nodes)
 
 
