@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from hashlib import sha256
 from itertools import groupby
 from operator import attrgetter
-from typing import Any
+from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.json import Encoder, encode
@@ -23,6 +23,8 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.resolver import Resolution
+
+Model = TypeVar("Model", bound=Struct)
 
 _encode_sorted = Encoder(order="deterministic").encode
 """For the record, whose key order is arbitrary."""
@@ -98,7 +100,7 @@ def _hide_resolver_state(resolution: Resolution) -> Resolution:
     )
 
 
-def _without(struct: Any, *names: str) -> Any:
+def _without(struct: Model, *names: str) -> Model:
     return replace(struct, **dict.fromkeys(names))
 
 
@@ -208,9 +210,11 @@ def _needs_all_consumers(module: Module) -> bool:
 
     They do if it has `each` files, or serves a secret, login or answer of its own.
     """
-    parts = [*module.runs, *(part for container in module.runs for part in container.when.values())]
+    files = [each.files for each in module.runs] + [
+        part.files for each in module.runs for part in each.when.values()
+    ]
     texts = (text for provision in module.provides.values() for text in provision.serves.values())
     served = (module.requires.get(each.requirement) for text in texts for each in references(text))
-    return any(file.each for part in parts for file in part.files.values()) or any(
+    return any(file.each for by_path in files for file in by_path.values()) or any(
         each and each.kind is ProviderKind.MODULE for each in served
     )
