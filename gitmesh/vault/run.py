@@ -53,7 +53,7 @@ from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
 from gitmesh.vault.reveal import prepare_reveals
 from gitmesh.vault.seal_for_nodes import Sealer, load_sealed
 from gitmesh.vault.secret_renames import follow_secret_renames
-from gitmesh.vault.settled import SettledNode, node_inputs, secrets_by_owner
+from gitmesh.vault.settled import SettledNode, node_inputs, skippable_secrets
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
@@ -298,7 +298,7 @@ class _VaultRun(Struct, frozen=True):
         )
         recovering = was_recently_recovered(self.vault.root_folder, self.now)
         behind = last_backup_number(self.mailbox, self.approved_secrets) > state.backup.seq
-        owned = {} if recovering or behind or restored else secrets_by_owner(self.approved_secrets)
+        owned = {} if recovering or behind or restored else skippable_secrets(self.approved_secrets)
         inputs = node_inputs(owned, self.approved_secrets, self.store, renames.state, incoming)
         settled = self._load_settled(inputs)
         contents = update.update_all(

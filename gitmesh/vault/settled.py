@@ -28,11 +28,17 @@ class SettledNode(Struct, frozen=True):
     until: int
 
 
-def secrets_by_owner(approved: ApprovedSecrets) -> dict[str, list[str]]:
+def skippable_secrets(approved: ApprovedSecrets) -> dict[str, list[str]]:
+    """Return the secrets by owning node, for the nodes that can be updated independently of all others.
+
+    The hash of a provider's shared secret belongs to the consumer, and one run must read both values.
+    """
     found: dict[str, list[str]] = {}
     for secret, spec in sorted(approved.secrets.items()):
         found.setdefault(node_of(spec.assignment), []).append(secret)
-    return found
+    hashes = ({node_of(each.assignment), node_of(each.of)} for each in approved.secrets.values() if each.of)
+    coupled = {node for nodes in hashes if len(nodes) > 1 for node in nodes}
+    return {node: secrets for node, secrets in found.items() if node not in coupled}
 
 
 def node_inputs(
