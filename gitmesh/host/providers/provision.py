@@ -350,7 +350,7 @@ class _Provision(Struct):
         """Serve the consumers until the time limit, and return the identities that had nothing to report."""
         deadline, passed = time.monotonic() + SERVE_SECONDS, set()
         if len(serving) > observation.MANY_CONSUMERS and not self.unreachable:
-            serving = sorted(serving, key=lambda each: each.was_provisioned(each.value))  # new work first
+            serving = sorted(serving, key=_ProvisionedConsumer.priority)
         for number, each in enumerate(serving, 1):
             self.progress(f"{self.id}: provisioning consumer {number} of {len(serving)}")
             before = self.provided.count_messages()
@@ -426,6 +426,11 @@ class _ProvisionedConsumer(Struct, frozen=True):
             ),
             arrives=(self.consumer.moved or self.consumer.awaits) and not self._stored_record().mark,
         )
+
+    def priority(self) -> tuple[bool, bool]:
+        """Return a sort key that puts cut-offs first and routine checks last, in case time runs out."""
+        is_rotating = self.value is not None and self.value.phase is not Phase.CURRENT
+        return not self.urgent, self.was_provisioned(self.value) and not is_rotating
 
     def lacks_value(self) -> bool:
         """Return whether the vault has yet to deliver the consumer's credential."""

@@ -138,3 +138,16 @@ def test_slow_provisioning_continues_in_the_next_pull(
     results = [provider.pull() for _ in range(3)]
     assert [len(each.confirms) for each in results] == [2, 4, 6]
     assert not any(each.failed or each.steady for each in results)
+
+
+def test_retired_login_is_removed_before_routine_checks(
+    provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    provider.adapter, values, last = FakeAdapter(provider.adapter.server), dict(VALUES), [*NAMES][-1]
+    while values[last].phase is not Phase.RETIRE:
+        provider.pull(values)
+        values[last] = next_phase(values[last])
+    clock = count(step=provision.SERVE_SECONDS // 2)
+    monkeypatch.setattr(provision, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+    provider.pull(values)
+    assert f"{NAMES[last]}_a" not in provider.adapter.server.logins

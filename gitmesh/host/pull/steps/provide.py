@@ -122,7 +122,7 @@ def _reconcile_consumers(
         provided=provision_result,
         enter=enter,
         root=root,
-        down=down | provision_result.unreachable,
+        down=down | (provision_result.unreachable - provision_result.unfinished),
     )
     node.state.save_served(deprovisioner.clean_up(served, verified.deploy.seq, reports.has_stopped))
     return provision_result
