@@ -41,6 +41,8 @@ from gitmesh.trust.verify import VerifiedBundle
 from gitmesh.trust.witness import held_confirm
 
 _DEPLOY_KEYS = ("deploy_seq", "deploy_sha256")
+_MAX_COMPLETE_REPORT = 1 << 20
+"""The size in bytes above which a report is summarised, so that `status` no longer names every consumer."""
 _Entry = TypeVar("_Entry")
 
 
@@ -230,7 +232,9 @@ def sign_outgoing(
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
         )
-        return {"report.json": sign_document(summarise_report(report), [sign])}
+        if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
+            blob = sign_document(summarise_report(report), [sign])
+        return {"report.json": blob}
     to = ref.rpartition("/")[2]
     answers = Answers(
         mesh=mesh,
