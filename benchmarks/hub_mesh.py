@@ -92,8 +92,8 @@ class HubMesh:
         for number in range(nodes):
             self._assign_pages(f"n{number}", databases)
         url = self.origin.as_uri()
-        _replace_in(self.mesh / "mesh.yaml", r"(?m)^(origin|mailbox): .*", rf"\1: {url}")
-        _replace_in(self.mesh / f"nodes/{HUB}.yaml", r"address: .*", f"address: {ADDRESS}")
+        replace_in(self.mesh / "mesh.yaml", r"(?m)^(origin|mailbox): .*", rf"\1: {url}")
+        replace_in(self.mesh / f"nodes/{HUB}.yaml", r"address: .*", f"address: {ADDRESS}")
         run_genesis(open_mesh(self.mesh), self.root(HUB), None, int(time.time()))
         digest = open_root((self.mesh / "trust/1.root.json").read_bytes()).digest
         self.members += [f"n{number}" for number in range(2, 2 + members)]  # n1 has no database
@@ -115,7 +115,7 @@ class HubMesh:
     def _assign_pages(self, node: str, databases: int) -> None:
         for number, file in enumerate(sorted((self.mesh / "assignments" / node).glob("[ap]*[0-9].yaml"))):
             # One wildcard certificate covers these names, which spares Caddy from issuing thousands.
-            _replace_in(file, rf"\.{node}\.", f"-{node}.")
+            replace_in(file, rf"\.{node}\.", f"-{node}.")
             if number >= databases:
                 file.rename(file.with_stem(f"page{number}"))
 
@@ -264,5 +264,5 @@ class HubMesh:
         return done.stdout
 
 
-def _replace_in(file: Path, pattern: str, replacement: str) -> None:
+def replace_in(file: Path, pattern: str, replacement: str) -> None:
     file.write_text(re.sub(pattern, replacement, file.read_text()))

@@ -8,13 +8,13 @@ import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from ipaddress import IPv4Address
 from pathlib import Path
 
 from benchmarks.hub import measure_hub
-from benchmarks.hub_mesh import HUB, HubMesh
+from benchmarks.hub_mesh import HUB, HubMesh, replace_in
 from benchmarks.measure import Figure, environment_of, measure_alternating, measure_once
 from benchmarks.synthetic import PAGES
-from gitmesh.repo.yaml.edit import put
 
 Projects = Mapping[str, Path]
 """The source directory of each version, oldest first."""
@@ -23,8 +23,6 @@ Row = tuple[str, Mapping[str, Figure | str]]
 NOW = "now"
 CHECK = "check, cold"
 _GITMESH = (sys.executable, "-m", "gitmesh")
-_WIREGUARD_NODES = 250
-"""The synthetic nodes that fit into one WireGuard network."""
 
 
 def check(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
@@ -44,23 +42,17 @@ def check(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[R
 
 
 def deploy(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
-    """Measure `plan` and `deploy` of one changed host name."""
+    """Measure `plan` and `deploy` of one changed host name, and of a changed WireGuard endpoint."""
     meshes = _deployed_meshes(projects, nodes, folder)
     yield "deploy, one change", _measure_deploys(meshes, _rename_route, runs)
     for mesh in meshes.values():
         _rename_route(mesh, 0)
     yield "plan, one change", measure_alternating(meshes, lambda mesh: _measure(mesh, "plan"), runs)
-
-
-def wireguard(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
-    """Measure the deployment of a changed WireGuard endpoint, which every node needs."""
-    count = min(nodes, _WIREGUARD_NODES)
-    meshes = _deployed_meshes(projects, count, folder)
-    for mesh in meshes.values():
-        for number in range(count):
-            _join_wireguard(mesh.mesh / f"nodes/n{number}.yaml", number)
-        mesh.deploy()
-    yield f"deploy, {count} WireGuard peers", _measure_deploys(meshes, _move_endpoint, runs)
+    # 0.2.0 lists every peer in every declaration, which would dominate the run.
+    for number in range(nodes):
+        _join_wireguard(meshes[NOW].mesh / f"nodes/n{number}.yaml", number)
+    meshes[NOW].deploy()
+    yield "deploy, WireGuard endpoint", _measure_deploys({NOW: meshes[NOW]}, _move_endpoint, runs)
 
 
 def hub(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
@@ -83,7 +75,7 @@ def overview(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterato
 
 
 OPERATIONS: dict[str, Callable[[Projects, int, Path, int], Iterator[Row]]] = {
-    each.__name__: each for each in (check, deploy, wireguard, hub, overview)
+    each.__name__: each for each in (check, deploy, hub, overview)
 }
 
 
@@ -119,14 +111,12 @@ def _rename_route(mesh: HubMesh, number: int) -> None:
 
 
 def _move_endpoint(mesh: HubMesh, number: int) -> None:
-    _put(mesh.mesh / f"nodes/{PAGES}.yaml", ["wireguard", "endpoint"], f"new{number}.example.org:51830")
+    replace_in(mesh.mesh / f"nodes/{PAGES}.yaml", r"endpoint: '\w+", f"endpoint: 'new{number}")
 
 
 def _join_wireguard(file: Path, number: int) -> None:
-    _put(file, ["address"], f"10.213.0.{number + 1}")
-    _put(file, ["keys", "wireguard"], base64.b64encode(bytes([number + 1]) * 32).decode())
-    _put(file, ["wireguard"], {"endpoint": f"n{number}.example.org:51830"})
-
-
-def _put(file: Path, keys: list[str], value: object) -> None:
-    file.write_bytes(put(file.read_bytes(), keys, value))
+    key, address = base64.b64encode((number + 1).to_bytes(32)).decode(), IPv4Address("10.213.0.1") + number
+    replace_in(
+        file, "address: .*", f"address: {address}\nwireguard: {{endpoint: 'n{number}.example.org:51830'}}"
+    )
+    replace_in(file, "epoch: 1", f"epoch: 1, wireguard: '{key}'")
