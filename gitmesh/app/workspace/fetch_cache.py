@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import TypeVar
 
 from gitmesh.app.workspace.local_git import state_folder
 from gitmesh.app.workspace.origin import scratch_repo
+from gitmesh.fsops import exclusive_lock
 from gitmesh.repo.git.run import RemoteError, RepoError
 from gitmesh.repo.git.transport import init_bare, rebuild
 
@@ -33,10 +33,14 @@ def with_fetch_cache(clone: Path, read: Callable[[Path], _Result]) -> _Result:
         return read(cache)
 
 
+def _give_up(*_: object) -> None:
+    """Refuse to wait for the lock, because its holder may be stuck on the network."""
+    raise BlockingIOError
+
+
 def _read_locked(cache: Path, read: Callable[[Path], _Result]) -> _Result:
     cache.parent.mkdir(exist_ok=True)
-    with cache.with_suffix(".lock").open("a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    with exclusive_lock(cache.with_suffix(".lock"), _give_up):
         try:
             init_bare(cache)
             return read(cache)
