@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from itertools import pairwise, takewhile
 from pathlib import Path
 
 import click
@@ -13,7 +14,21 @@ from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.output.prompts import is_interactive
 
 
-@click.command("exec", epilog="Example: gitmesh exec gitea -- gitea admin user list")
+class _StopsAtCommand(click.Command):
+    """A command that leaves options such as the `-u` in `exec gitea ps -u git` to the program it runs."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Insert an omitted `--` before the second positional argument."""
+        options = (each for each in self.params if isinstance(each, click.Option))
+        with_value = {name for each in options if not each.is_flag for name in each.opts}
+        pairs = enumerate(pairwise(["", *takewhile(lambda each: each != "--", args)]))
+        words = [at for at, (before, each) in pairs if not each.startswith("-") and before not in with_value]
+        if len(words) > 1:
+            args = [*args[: words[1]], "--", *args[words[1] :]]
+        return super().parse_args(ctx, args)
+
+
+@click.command("exec", cls=_StopsAtCommand, epilog="Example: gitmesh exec gitea -- gitea admin user list")
 @assignment_options
 @click.argument("command", nargs=-1, metavar="[-- COMMAND]")
 @click.option("--db", is_flag=True, help="Open the service's PostgreSQL, MariaDB or Redis client.")

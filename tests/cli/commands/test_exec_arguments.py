@@ -1,0 +1,22 @@
+"""How `gitmesh exec` separates its own options from those of the command."""
+
+import pytest
+
+from gitmesh.cli.commands.exec import exec_
+
+
+@pytest.mark.parametrize(
+    ("line", "command", "user"),
+    [
+        ("gitea df -h", "df -h", None),
+        ("gitea ps -u git", "ps -u git", None),
+        ("-u root gitea --container web ls -l", "ls -l", "root"),
+        ("gitea --user=root git log -- file", "git log -- file", "root"),
+        ("gitea --db -- -c SELECT", "-c SELECT", None),
+        ("--user=root -- gitea ls -l", "ls -l", "root"),
+        ("gitea --user root", "", "root"),
+    ],
+)
+def test_options_after_the_command_belong_to_it(line, command, user):
+    parsed = exec_.make_context("exec", line.split()).params
+    assert (parsed["name"], " ".join(parsed["command"]), parsed["user"]) == ("gitea", command, user)
