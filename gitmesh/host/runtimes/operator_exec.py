@@ -14,7 +14,8 @@ from gitmesh.trust.secret import Secret
 
 _SHELL = ("sh", "-c", 'exec "$(command -v bash || echo sh)"')
 CLIENTS = {
-    "postgres": "PGPASSWORD=$password PGHOST=127.0.0.1 PGPORT=$port PGUSER=$user PGDATABASE=$name exec psql",
+    "postgres": "PGPASSWORD=$password PGHOST=127.0.0.1 PGPORT=$port PGUSER=$user PGDATABASE=$name exec psql"
+    " -v ON_ERROR_STOP=1",
     "mariadb": 'MYSQL_PWD=$password exec "$(command -v mariadb || echo mysql)" '
     '--host=127.0.0.1 --port="$port" --user="$user" --database="$name"',
     "redis": 'REDISCLI_AUTH=$password exec "$(command -v valkey-cli || echo redis-cli)" '

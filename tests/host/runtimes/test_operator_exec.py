@@ -97,6 +97,8 @@ def test_database_clients_use_the_login_of_a_moved_service(tmp_path, servers, po
     ]
     assert " user=app_athens_" in (client := query("app.cache", "client", "info")) and " db=0 " not in client
     assert gitmesh("exec", "app", "--db", "--root", world.root("sparta")).exit_code == 2
+    script = ("-c", "SELECT missing", "-c", "SELECT 1")
+    assert gitmesh("exec", "app.pg", "--db", "--root", world.root("sparta"), "--", *script).exit_code == 1
     assert gitmesh("rotate", "app@delphi.pg").exit_code == 0
     deploy(world)
     assert query("app.pg", "-Atc", who) != before
