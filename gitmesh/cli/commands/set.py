@@ -62,9 +62,9 @@ def set_value(
 ) -> None:
     """Set or remove a service's configuration value.
 
-    Write ASSIGNMENT as module@node. KEY is a requirement, such as `workers`, or one of its parameters, such
-    as `web.name`. Unless KEY expects a string, VALUE is parsed as YAML, so 4 is a number and true is a
-    boolean.
+    Write ASSIGNMENT as module@node, or omit @node if the module has one assignment. KEY is a requirement,
+    such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects a string, VALUE is
+    parsed as YAML, so 4 is a number and true is a boolean.
 
     The KEY `env.NAME` sets an environment variable to the literal VALUE, unless the module fills it from a
     requirement. `limits.memory`, `limits.cpus` and `limits.nofile` set resource limits. These keys apply to
@@ -85,9 +85,12 @@ def set_value(
         if for_mesh and label is not None:
             raise UsageError("--mesh and --label cannot be combined")
         checkout = open_to_edit(repo)
+        shared = for_mesh or label is not None
+        if not shared and len(found := checkout.assignments_of(assignment)) == 1:
+            assignment = found[0].id
 
         def put(given: Json) -> MeshEdit:
-            if for_mesh or label is not None:
+            if shared:
                 return set_shared_value(checkout, assignment, key, given, label)
             return set_assignment_value(checkout, assignment, key, given)
 

@@ -68,6 +68,15 @@ def test_assignment_overrides_label_and_label_overrides_mesh(mesh):
     assert zones == ["mesh", "label", "own"]
 
 
+def test_module_name_selects_its_only_assignment(mesh):
+    assert gitmesh("set", "app", "env.TZ", "own").exit_code == 2
+    for node in ("delphi", "sparta"):
+        (mesh / f"assignments/{node}/app.yaml").unlink()
+    set_value("app", "env.TZ", "own")
+    set_value("app", "env.TZ", "mesh", "--mesh")
+    assert containers(mesh)[0].env["TZ"] == "own"
+
+
 def test_container_key_wins_and_jobs_keep_their_own_values(mesh):
     set_value("app@athens", "web.limits.memory", "1g")
     set_value("app@athens", "limits.memory", "256m")
