@@ -176,9 +176,6 @@ def _main_conditions(
         return []
     new, now = commits(main.cache, head.approval.source.commit, main.commit), origin.now
     ahead = f"is {pluralize(len(new), 'commit')} ahead" if new else "differs from the deployed commit"
-    if main.head is not None and main.head.approval.seq > head.approval.seq:
-        # A deployment arrived between two fetches, so the nodes' health refers to the older `head`.
-        return [Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead} and was deployed a moment ago", since=now)]
     # A commit may be pushed long after it was made. Only the clone that pushed it knows when.
     since = min(now, max([pushed_at(folder, main.commit), *(each.when for each in new[:1])]))
 
@@ -206,6 +203,9 @@ def _main_conditions(
         return conditions(Reason.AWAITS_APPROVAL, f"is not approved: {_describe_missing_signatures(agenda)}")
     if agenda is not None and isinstance(refused := agenda.refused, UnsignableError):
         return conditions(Reason.MAIN_REFUSED, f"cannot be approved: {refused.message}: {refused.command}")
+    if main.head is not None and main.head.approval.seq > head.approval.seq:
+        # A deployment arrived between two fetches, so the nodes' health refers to the older `head`.
+        return [Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead} and was deployed a moment ago", since=now)]
     published = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED_PATHS}
     files = build_deploy_files(resolution, main.tree.files)
     if not (agenda.all if agenda else published != {**files, **main.roots}):

@@ -106,6 +106,20 @@ def test_concurrent_deploy_is_reported_as_waiting(world: World, monkeypatch) -> 
     assert causes(world) == [("waiting", "main is 1 commit ahead and was deployed a moment ago")]
 
 
+def test_concurrent_deploy_does_not_hide_an_invalid_main(world: World, monkeypatch) -> None:
+    look = mesh_status.check_unpublished
+
+    def after_a_deploy(*args, **kwargs):
+        world.deploy()
+        world.write("assignments/athens/nothing.yaml", "")
+        world.commit_push()
+        return look(*args, **kwargs)
+
+    change(world, monkeypatch)
+    monkeypatch.setattr(mesh_status, "check_unpublished", after_a_deploy)
+    assert [severity for severity, _ in causes(world)] == ["failed"]
+
+
 def test_a_commit_of_yesterday_is_not_overdue_when_it_is_pushed(world: World, monkeypatch) -> None:
     world.edit("modules/hello/module.yaml", ["containers", "hello", "env", "A"], "b")
     git(world.mesh, "commit", "-qam", "yesterday's")
