@@ -14,7 +14,7 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.review import ValueChange
-from gitmesh.core.plan.stages import Bypass
+from gitmesh.core.plan.stages import Bypass, RolloutWarning
 from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.safe import safe
@@ -30,6 +30,20 @@ _EXEMPTIONS = {
     Bypass.RELOCATED: "the service, its data or its provider moves",
     Bypass.SKIPPED: "`rollout.skip` lists the module",
     Bypass.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
+}
+_ROLLOUT_WARNINGS = {
+    RolloutWarning.RELEASED_EARLY: (
+        "this releases a held change early to {}",
+        "if the held change is bad, revert it first",
+    ),
+    RolloutWarning.REVERT_DELAYED: (
+        "this revert waits behind a held change on {}",
+        "to apply the revert at once, also revert the held change",
+    ),
+    RolloutWarning.SECRET_REMOVED: (
+        "the held change removes a secret, so rotating another one releases the change early to {}",
+        "finish or revert the rollout before you rotate a secret of these services",
+    ),
 }
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
@@ -109,6 +123,14 @@ def _rollout_items(plan: MeshPlan) -> Iterator[OutlineItem]:
     for reason, why in _EXEMPTIONS.items():
         if ids := sorted(id_ for id_, each in plan.rollout.exempt.items() if each is reason):
             yield OutlineItem(f"applied at once, because {why}", (OutlineItem(join_with_and(ids)),))
+    for warning, (problem, fix) in _ROLLOUT_WARNINGS.items():
+        if ids := sorted(id_ for id_, each in plan.rollout.warnings.items() if each is warning):
+            yield OutlineItem(f"warning: {problem.format(join_with_and(ids))}", (OutlineItem(fix),))
+    # A plan cannot see whether a node still trusts the approval of its running version.
+    rotated = {id_ for each in plan.secrets if each.step.verb is Verb.ROTATE_SECRET for id_ in each.readers}
+    if ids := sorted(rotated.intersection(plan.rollout.held)):
+        risk = "if the key that approved the running version was replaced, this also releases the held change"
+        yield OutlineItem(f"rotated at once, although held: {join_with_and(ids)}", (OutlineItem(risk),))
 
 
 def _section(title: str, lines: Iterator[OutlineItem]) -> list[OutlineItem]:
@@ -351,10 +373,9 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "values": [
             {key: value for key, value in asdict(each).items() if key != "module"} for each in plan.values
         ],
-        "held": sorted(
-            f"{name}@{node}" for name, each in plan.rollout.rollouts.items() for node in each.held
-        ),
+        "held": plan.rollout.held,
         "rollouts": [stages_json(*each) for each in plan.rollout.rollouts.items()],
+        "rollout-warnings": dict(sorted(plan.rollout.warnings.items())),
         "not-staged": dict(sorted(plan.rollout.exempt.items())),
     }
 

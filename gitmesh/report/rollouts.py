@@ -61,6 +61,9 @@ class RolloutProgress(Struct, frozen=True):
         return [
             Hint(f"gitmesh logs {blocker.subject}"),
             Hint(
+                f"git log --oneline -5 -- modules/{self.module} '*/{self.module}.yaml'", remark="find COMMIT"
+            ),
+            Hint(
                 "git revert COMMIT && git push", remark="a revert applies at once; a fix restarts at stage 1"
             ),
         ]

@@ -178,6 +178,26 @@ def test_rotation_and_trust_change_do_not_wait(world):
     assert world.deploy().rollout is None
 
 
+@pytest.mark.rule("G16")
+def test_revoking_the_only_canary_releases_nothing(world):
+    greet(world, "welcome")
+    blockers(world)
+    assert gitmesh("node", "revoke", "athens", "--repo", world.mesh).exit_code == 0
+    assert "web" in blockers(world)
+    world.pull("sparta")
+    assert greeting(world, "sparta") == "GREETING=hello"
+    world.edit("nodes/athens.yaml", ["labels"], [])
+    world.edit("nodes/sparta.yaml", ["labels"], ["early"])
+    assert blockers(world) == {}
+
+
+def test_plan_warns_that_a_held_version_loses_a_secret(world):
+    module = world.mesh / "modules/web/module.yaml"
+    module.write_text(module.read_text().replace("token", "key"))
+    planned = json.loads(gitmesh("plan", "--repo", world.mesh, "--format", "json").stdout)
+    assert planned["rollout-warnings"] == {"web@sparta": "secret-removed"}
+
+
 def test_older_formats_keep_the_released_document(tmp_path):
     world = create_fleet(tmp_path, {"c": "canary", "p": "prod"})
     world.edit("mesh.yaml", ["gitmesh"], "0.2.0")

@@ -41,8 +41,8 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: tupl
 
     In a terminal, you are prompted for missing values, and for a provider if several can satisfy a
     requirement. Without a terminal, an ambiguous provider is refused (exit code 3) and the possible --pin
-    options are listed. Providers are always pinned, so adding another provider later does not affect this
-    assignment.
+    options are listed. Providers are pinned unless chosen by label, so adding another provider later does not
+    affect this assignment.
 
     The public name defaults to MODULE.DOMAIN. Change it later with `gitmesh set`.
 

@@ -38,7 +38,7 @@ from gitmesh.core.plan.node_plan import (
 from gitmesh.core.plan.review import ValueChange, changed_values
 from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
-from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages
+from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages, with_warnings
 from gitmesh.core.plan.transfer_plan import address_steps, transfer_steps
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution
@@ -134,6 +134,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
     steps = (step for plans in nodes.values() for each in plans for step in each.steps)
     served = {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
     deployed = deployed or Deployed(_snapshot(old, before_all))
+    snapshot = _snapshot(new, new_nodes, deployed)
     return MeshPlan(
         nodes=nodes,
         everywhere=(*host_changes(_hosts(before_all), _hosts(new_nodes)), *_remote_steps(old.mesh, new)),
@@ -160,7 +161,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         dropped=tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys())),
         tentative=tuple(_new_allocations(record, new.record)),
         values=tuple(changed_values(old, new, changed | served)),
-        rollout=plan_stages(new.mesh, deployed, _snapshot(new, new_nodes, deployed), nodes, 0),
+        rollout=with_warnings(plan_stages(new.mesh, deployed, snapshot, nodes, 0), deployed, snapshot),
         renamed=renamed,
     )
 

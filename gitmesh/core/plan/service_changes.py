@@ -8,7 +8,13 @@ from itertools import combinations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import AssignmentSpec, in_consumer_folder
+from gitmesh.core.model.declaration import (
+    AssignmentSpec,
+    ContainerSpec,
+    SecretHole,
+    container_holes,
+    in_consumer_folder,
+)
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
 from gitmesh.core.plan.compare import container_fingerprint, differing_keys
@@ -31,6 +37,13 @@ class Snapshot(Struct, frozen=True):
     def spec(self, id_: str) -> AssignmentSpec | None:
         return (self.assignments(node_of(id_)) or {}).get(id_)
 
+    def secrets(self, id_: str) -> set[str]:
+        """Return the IDs of the secrets that the service reads, except those of its consumers."""
+        units = map(_without_consumers, spec.runs) if (spec := self.spec(id_)) else ()
+        return {
+            hole.secret for unit in units for hole in container_holes(unit) if isinstance(hole, SecretHole)
+        }
+
     def settings(self, id_: str) -> Settings:
         """Fingerprint each setting, except secret versions and consumer lists, which are never delayed."""
         spec = self.spec(id_)
@@ -39,10 +52,14 @@ class Snapshot(Struct, frozen=True):
         found = {f"directory {name}": f"{each.owner} {each.mode}" for name, each in spec.directories.items()}
         found |= {f"job {name}": f"{j.schedule} {j.where} {j.container}" for name, j in spec.jobs.items()}
         for name, unit in {**spec.containers, **{f"{n}.job": j.spec for n, j in spec.jobs.items()}}.items():
-            own = {path: file for path, file in unit.files.items() if not in_consumer_folder(unit, path)}
-            marks = container_fingerprint(replace(unit, files=own), {}, lambda _: None)
+            marks = container_fingerprint(_without_consumers(unit), {}, lambda _: None)
             found |= {f"{name}: {part}": mark for part, mark in {**marks.frame, **marks.content}.items()}
         return found
+
+
+def _without_consumers(unit: ContainerSpec) -> ContainerSpec:
+    own = {path: file for path, file in unit.files.items() if not in_consumer_folder(unit, path)}
+    return replace(unit, files=own)
 
 
 def change_between(old: Settings, new: Settings) -> Change:

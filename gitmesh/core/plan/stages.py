@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
 from gitmesh.core.model.ids import module_of, node_of
@@ -26,6 +27,14 @@ class Bypass(StrEnum):
     OLD_FORMATS = "old-formats"
 
 
+class RolloutWarning(StrEnum):
+    """An unexpected effect on a held assignment, which can only run one version as a whole."""
+
+    RELEASED_EARLY = "released-early"
+    REVERT_DELAYED = "revert-delayed"
+    SECRET_REMOVED = "secret-removed"  # noqa: S105 - a warning code
+
+
 class Deployed(Struct, frozen=True):
     """The `current` deployment with its `rollouts`. `history` returns the earlier ones, oldest first."""
 
@@ -33,12 +42,21 @@ class Deployed(Struct, frozen=True):
     rollouts: Mapping[str, ModuleRollout] = {}
     history: Callable[[], Sequence[Snapshot]] = tuple
 
+    def releases(self, module: str) -> list[Snapshot]:
+        """Return the deployments in which no node was waiting for the module, oldest first."""
+        return [each for each in (*self.history(), self.current) if module not in each.rolling]
+
 
 class RolloutPlan(Struct, frozen=True):
     """The unfinished `rollouts` by module, and the assignments that are `exempt` from the stages."""
 
     rollouts: dict[str, ModuleRollout] = {}
     exempt: dict[str, Bypass] = {}
+    warnings: dict[str, RolloutWarning] = {}
+
+    @property
+    def held(self) -> list[str]:
+        return sorted(f"{module}@{node}" for module, each in self.rollouts.items() for node in each.held)
 
 
 def has_stages(record_formats: str | None) -> bool:
@@ -57,6 +75,10 @@ def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[s
         ongoing = deployed.rollouts.get(module, ModuleRollout(()))
         ids = {*edited.get(module, ()), *(f"{module}@{node}" for node in ongoing.reached + ongoing.held)}
         ids = set(filter(new.spec, ids))
+        is_unchanged = module not in (*edited, *mesh.rollout.skip)
+        if ids and is_unchanged and _is_revoked(mesh, ongoing.stages[ongoing.current]):
+            plan.rollouts[module] = ongoing  # regrouping would release the change to the next stage
+            continue
         if len(ids) < 2:
             continue
         if module in mesh.rollout.skip:
@@ -76,6 +98,39 @@ def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[s
     return plan
 
 
+def with_warnings(plan: RolloutPlan, deployed: Deployed, new: Snapshot) -> RolloutPlan:
+    """Add the warnings, by assignment, that an operator should read before deploying `plan`."""
+    found = {}
+    for module in {*deployed.rollouts, *plan.rollouts}:
+        if not (released := deployed.releases(module)):
+            continue
+        was_held, held = (
+            {f"{module}@{node}" for node in each.get(module, ModuleRollout(())).held}
+            for each in (deployed.rollouts, plan.rollouts)
+        )
+        for id_ in filter(new.spec, was_held | held):
+            if id_ in held:
+                if released[-1].secrets(id_) - new.secrets(id_):
+                    found[id_] = RolloutWarning.SECRET_REMOVED
+            elif plan.exempt.get(id_) is not Bypass.REVERT and released[-1].settings(id_) != new.settings(
+                id_
+            ):
+                found[id_] = RolloutWarning.RELEASED_EARLY
+        edits = {
+            id_: change
+            for id_ in was_held & held
+            if (change := change_between(deployed.current.settings(id_), new.settings(id_)))
+        }
+        found |= dict.fromkeys(find_reverts(edits, released) if edits else (), RolloutWarning.REVERT_DELAYED)
+    return replace(plan, warnings=found)
+
+
+def _is_revoked(mesh: Mesh, stage: Stage) -> bool:
+    """Return whether all nodes of a labelled stage are revoked and still have its label."""
+    nodes = map(mesh.nodes.get, stage.nodes)
+    return not stage.is_sample and all(n and n.state == "revoked" and stage.label in n.labels for n in nodes)
+
+
 def _edited_assignments(old: Snapshot, new: Snapshot, nodes: Iterable[str]) -> Iterator[str]:
     """Yield new and changed assignments, except on new nodes, which have nothing to keep running."""
     for node in nodes:
@@ -89,7 +144,7 @@ def _classify_changes(
     module: str, ids: Iterable[str], deployed: Deployed, new: Snapshot
 ) -> tuple[dict[str, Change], dict[str, Bypass]]:
     """Return the changes to stage, relative to the module's last complete release, and the exemptions."""
-    released = [each for each in (*deployed.history(), deployed.current) if module not in each.rolling]
+    released = deployed.releases(module)
     changes, exempt = {}, {}
     for id_ in ids:
         change = change_between(released[-1].settings(id_) if released else {}, new.settings(id_))

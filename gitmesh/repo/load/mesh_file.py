@@ -299,6 +299,9 @@ def _check_rollout(settings: Mapping[str, Json], contents: CommitContents) -> It
                 suggest(label, labels, "label") if labels else "set `labels` on the nodes of this stage",
                 code=Code.KEY_UNKNOWN,
             )
+        elif label in rollout.labels[:index]:
+            at = At(FILE, ("rollout", "then", index - 1), value=True)
+            yield _mesh_refusal(f"`{label}` is already an earlier stage", at, "list each label once")
     for index, name in enumerate(rollout.skip):
         if name not in contents.modules:
             at, fix = (

@@ -14,7 +14,7 @@ from gitmesh.core.model.record import EMPTY, AssignmentRecord
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.rollout import ModuleRollout, Stage
 from gitmesh.core.plan.service_changes import Snapshot
-from gitmesh.core.plan.stages import Bypass, Deployed, plan_stages
+from gitmesh.core.plan.stages import Bypass, Deployed, plan_stages, with_warnings
 from gitmesh.trust import canonical
 from gitmesh.trust.rollout_state import decode_rollouts, encode_rollouts
 
@@ -51,7 +51,7 @@ def plan(*versions, ongoing=None, paused=""):
     mesh = SimpleNamespace(nodes=nodes, rollout=RolloutPolicy(("canary", "early"), "10m"))
     *history, current, new = (version(each) if isinstance(each, str) else each for each in versions)
     deployed = Deployed(current, {"web": ongoing} if ongoing else {}, lambda: history)
-    return plan_stages(mesh, deployed, new, LABELS, 9)
+    return with_warnings(plan_stages(mesh, deployed, new, LABELS, 9), deployed, new)
 
 
 def stages(planned):
@@ -105,6 +105,20 @@ def test_only_a_new_version_restarts_a_rollout():
     for new, expected in (("2", (1, 4)), (version("2", b=None), (1, 4)), ("3", (0, 9))):
         found = plan("1", version("2", rolling=True), new, ongoing=ongoing).rollouts["web"]
         assert (found.current, found.since) == expected
+
+
+@pytest.mark.parametrize(
+    ("new", "expected"),
+    [
+        ("12", {"revert-delayed": "bcxyz"}),
+        (version("22", provider="db@b", a="23", b="23"), {"released-early": "bc"}),
+        (version("22", a=""), {"released-early": "b"}),
+        *((new, {}) for new in ("11", "21", "22", "23", version("22", x=None))),
+    ],
+)
+def test_warnings_while_a_change_is_held(new, expected):
+    found = plan("11", "21", version("22", rolling=True), new, ongoing=plan("21", "22").rollouts["web"])
+    assert found.warnings == {f"web@{node}": code for code, nodes in expected.items() for node in nodes}
 
 
 def test_ten_thousand_assignments_round_trip_within_the_size_limit():

@@ -48,6 +48,7 @@ def test_all_mesh_settings_load() -> None:
             Code.HANDED_MISSING,
             ("registries", "docker.io", "credential"),
         ),
+        ("rollout: {first: big, then: [big]}", Code.SCHEMA, ("rollout", "then", 0)),
         ("rollout: {first: bigg}", Code.KEY_UNKNOWN, ("rollout", "first")),
         ("choose: {secret: store@sparta}", Code.SECRET_RESERVED, ("choose", "secret")),
         ("origin: 'ext::sh -c id'", Code.SCHEMA, ("origin",)),
