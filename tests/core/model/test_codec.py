@@ -154,7 +154,7 @@ def test_schema_lists_every_struct_field(kind: type[Struct], embedded: type[Stru
         list(_objects(json.loads((asset("schemas") / f"{name}.json").read_text())))
         for name in (kind.__name__.lower(), source)
     )
-    frame = {Declaration: {"v"}, Record: {"v", "mesh"}}
+    frame = {Declaration: {"v", "parts"}, Record: {"v", "mesh"}}
     for noun in _struct_types(kind):
         keys = {each.rstrip("_").replace("_", "-") for each in noun.__struct_fields__}
         if noun is Orphan:
