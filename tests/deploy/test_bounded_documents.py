@@ -30,7 +30,9 @@ def mesh_of(nodes: int, *, wireguard: bool = False) -> Documents:
     documents = initial_mesh(Random(1))
     assert b"backup:" in documents["mesh.yaml"]
     for number in range(nodes):
-        node = documents[f"nodes/n{number}.yaml"] = node_file(number) | {"labels": ["canary"]}
+        node = documents[f"nodes/n{number}.yaml"] = documents.get(f"nodes/n{number}.yaml") or node_file(
+            number
+        )
         if wireguard:
             node["keys"]["wireguard"] = str(number).ljust(42, "B") + "A="
             node["wireguard"] = {"endpoint": f"n{number}.example.org:51830"}
