@@ -30,6 +30,10 @@ SETTLE_SECONDS = 10
 CRASH_LOOP_RESTARTS = 3
 """The number of restarts after which a change fails before its timeout."""
 
+START_RETRY_SECONDS = 15
+"""The timeout of a change that cannot start and can be rolled back. It is as long as three restarts, which
+do not happen if an init job fails. One failure is not enough, because a provider may have been restarting."""
+
 
 class HealthState(StrEnum):
     """The result of one health check. `none` means that nothing is running that could fail."""
@@ -59,6 +63,11 @@ class Health(PartialStruct, frozen=True):
     def works(self) -> bool:
         """Return whether the container is healthy or there is nothing to check."""
         return self.state in (HealthState.NONE, HealthState.HEALTHY)
+
+    @property
+    def is_down(self) -> bool:
+        """Return whether the container exited or could not be started."""
+        return self.reason in (Reason.CONTAINER_ENDED, Reason.START_FAILED)
 
 
 NO_HEALTH_CHECK = Health(HealthState.NONE)
@@ -156,8 +165,9 @@ class HealthSample(Struct, frozen=True):
 
     def keeps_exiting(self, since: int, now: int) -> bool:
         """Return whether the container is down and has been restarted repeatedly between the two times."""
-        is_down = self.health.reason in (Reason.CONTAINER_ENDED, Reason.START_FAILED)
-        return is_down and sum(since < each <= now for each in self.restarts) >= CRASH_LOOP_RESTARTS
+        return (
+            self.health.is_down and sum(since < each <= now for each in self.restarts) >= CRASH_LOOP_RESTARTS
+        )
 
 
 def assess_health(
@@ -184,12 +194,12 @@ def assess_health(
 
 
 def awaits_sibling(samples: Iterable[HealthSample], now: int) -> bool:
-    """Return whether a container exits while another, such as its database, is starting normally.
+    """Return whether a container is down while another, such as its database, is starting normally.
 
     The wait is bounded, because a container is no longer `starting` after its timeout.
     """
     unhealthy = [each for each in samples if not each.health.works]
-    return any(each.health.reason is Reason.CONTAINER_ENDED for each in unhealthy) and any(
+    return any(each.health.is_down for each in unhealthy) and any(
         each.health.reason is Reason.STARTING and all(now - at > each.within for at in each.restarts)
         for each in unhealthy
     )

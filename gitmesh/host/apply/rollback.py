@@ -17,6 +17,7 @@ from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import (
+    START_RETRY_SECONDS,
     AssignmentHealth,
     Health,
     HealthSample,
@@ -82,7 +83,7 @@ class ApplySummary(PartialStruct, frozen=True):
     paused: Mapping[str, str] = field(default_factory=dict)
     """The reason for each assignment that an operator paused or stopped on this node."""
     replaced: frozenset[str] = frozenset()
-    """Assignments whose working version was replaced by a version that is not healthy yet."""
+    """Assignments whose working version was replaced by an unhealthy one, with no rollback pending."""
     remarks: tuple[str, ...] = ()
     obstacles: tuple[Condition, ...] = ()
 
@@ -128,17 +129,19 @@ def apply_or_roll_back(
         samples = _sample_health(runtime, chosen.runs, outcomes)
         seen = now if clock is None else clock()
         down = {id_ for id_, some in samples.items() if not all(each.health.works for each in some)}
-        excused = {}
+        excused, revertible = {}, set()
         for id_ in down & histories.keys():
             running = chosen.runs[id_]
             if _can_roll_back(running, histories[id_], earlier, bundle):
-                samples[id_] = [_with_restarts(runtime, running, each) for each in samples[id_]]
+                samples[id_] = [_with_early_failure(runtime, running, each) for each in samples[id_]]
                 if (
                     down.intersection(running.spec.needs) - {id_}
                     or awaits_sibling(samples[id_], seen)
                     or not reaches_providers(running.spec)
                 ):
                     excused[id_] = _suspend_health_watch(histories[id_], seen)
+                else:
+                    revertible.add(id_)
         before, histories = histories, _update_histories(chosen, samples, histories, seen, bundle) | excused
         state.save_run_histories(histories)
         for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
@@ -173,6 +176,7 @@ def apply_or_roll_back(
             id_
             for id_, each in histories.items()
             if unhealthy.get(id_) and each.worked not in ("", chosen.bundles.get(id_, bundle))
+            if id_ not in revertible
         ),
         remarks=(*_manual_rollback_remarks(chosen, earlier, histories, unhealthy, bundle), *remarks),
         obstacles=tuple(obstacles),
@@ -343,7 +347,10 @@ def _can_roll_back(
 # --- Checking health ---
 
 
-def _with_restarts(runtime: Runtime, filled: FilledAssignment, sample: HealthSample) -> HealthSample:
+def _with_early_failure(runtime: Runtime, filled: FilledAssignment, sample: HealthSample) -> HealthSample:
+    """Return a sample that fails before its health timeout if the container cannot start or keeps exiting."""
+    if sample.health.reason is Reason.START_FAILED:
+        sample = replace(sample, within=min(sample.within, START_RETRY_SECONDS))
     with suppress(ContainerError):  # the timeout still applies
         return replace(sample, restarts=runtime.restart_times(filled, sample.container))
     return sample

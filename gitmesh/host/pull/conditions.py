@@ -129,7 +129,7 @@ def _failed_job_findings(
         lines, error = summary.job_lines.get((id_, name), ()), ApplyFailure(id_, f"job {name}: {why}")
         if name in specs and specs[name].schedule == INIT and summary.unhealthy.get(id_):
             message = f"cannot start until its init job {name} succeeds: {why}"
-            # On a first start or boot the job may just be early. After a change it has taken a service down.
+            # On a first start or boot the job may just be early, and a pending rollback needs no operator.
             severity = Severity.FAILED if timed_out or id_ in summary.replaced else Severity.WAITING
             yield PullFinding(Condition(id_, Reason.START_FAILED, message, severity, lines=lines), error)
         else:

@@ -16,6 +16,7 @@ from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back, forget
 from gitmesh.host.data.provider_moves import stop_moving_consumers
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.conditions import apply_conditions
 from gitmesh.trust.documents import ApplyFailure
@@ -346,7 +347,7 @@ def test_removed_assignment_is_forgotten(node: RollbackNode) -> None:
 
 
 @pytest.mark.rule("G10")
-def test_init_job_failure_after_a_working_version_fails_at_once(node: RollbackNode) -> None:
+def test_init_job_failure_without_a_rollback_fails_at_once(node: RollbackNode) -> None:
     """On a first start or after a boot, the job may only have run before its database was ready."""
 
     def severities(seq: int, declaration: Declaration, now: int) -> list[Severity]:
@@ -356,7 +357,8 @@ def test_init_job_failure_after_a_working_version_fails_at_once(node: RollbackNo
         found = (each.condition for each in apply_conditions(declared, node.settle(seq, declared, now)))
         return [each.severity for each in found if each.reason is Reason.START_FAILED]
 
-    for seq, declaration, severity in ((1, FIRST, Severity.WAITING), (2, SECOND, Severity.FAILED)):
+    never = with_container(SECOND, "app@athens", "web", plain={"rollback": "never"})
+    for seq, declaration, severity in ((1, FIRST, Severity.WAITING), (2, never, Severity.FAILED)):
         mark_unhealthy(node, declaration)
         node.runtime.jobs = {"migrate": "it failed"}
         assert severities(seq, declaration, seq * 1000) == [severity]
@@ -414,8 +416,54 @@ def test_change_is_not_blamed_while_a_provider_is_down(node: RollbackNode) -> No
     assert node.settle(2, SECOND, 976).failing[0].rolled_back
 
 
-def test_only_a_sibling_that_starts_normally_excuses_exits() -> None:
-    web, starting = HealthSample("web", EXITED, 60), Health(HealthState.STARTING)
+@pytest.mark.parametrize("reason", [Reason.CONTAINER_ENDED, Reason.START_FAILED])
+def test_only_a_sibling_that_starts_normally_excuses_failures(reason: Reason) -> None:
+    web, starting = HealthSample("web", replace(EXITED, reason=reason), 60), Health(HealthState.STARTING)
     assert awaits_sibling([web, HealthSample("db", starting, 60)], 100)
     assert not awaits_sibling([web, HealthSample("db", starting, 60, (80,))], 100)
     assert not awaits_sibling([web, HealthSample("db", Health(HealthState.HEALTHY), 60)], 100)
+
+
+class FailingJobRuntime(HealthRuntime):
+    """A runtime whose init job fails if the app has limits, as on a node without the memory cgroup."""
+
+    def start(self, filled: FilledAssignment, container: str) -> None:
+        self.jobs = {"migrate": "it failed"} if "limits" in filled.containers[container].spec.plain else {}
+        if self.jobs:
+            raise ContainerError("an init job failed", Reason.START_FAILED)
+        super().start(filled, container)
+
+
+def deploy_failing_job(node: RollbackNode, **changes: object) -> Declaration:
+    node.runtime = FailingJobRuntime(node.root)
+    node.settle(1, FIRST, 0)
+    limited = with_container(FIRST, "app@athens", "web", plain={"limits": {"memory": "900m"}}, **changes)
+    jobs = {"migrate": JobSpec("init", "host", None, ContainerSpec(""))}
+    app = replace(limited.assignments["app@athens"], jobs=jobs)
+    limited = replace(limited, assignments={**limited.assignments, "app@athens": app})
+    node.settle(2, limited, 100)
+    return limited
+
+
+@pytest.mark.rule("E4", "G16")
+def test_failing_init_job_is_rolled_back_before_the_health_timeout(node: RollbackNode) -> None:
+    limited = deploy_failing_job(node)
+    (retrying,) = apply_conditions(limited, node.settle(2, limited, 114))
+    done = node.settle(2, limited, 115)
+    assert node.bundle() == "1-x" and "web" in node.runtime.running["app@athens"]
+    assert retrying.condition.severity is Severity.WAITING, "sync waits for the rollback"
+    (final,) = apply_conditions(limited, done)
+    assert final.condition.reason is Reason.ROLLED_BACK
+    assert retrying.error and final.error and "app@athens" not in done.works, "a rollout stops on these"
+
+
+def test_failing_init_job_keeps_an_image_that_may_have_migrated_data(node: RollbackNode) -> None:
+    upgraded = deploy_failing_job(node, image="docker.io/app:2@sha256:9")
+    assert not node.settle(2, upgraded, 115).failing
+    assert not node.settle(2, upgraded, 160).failing[0].rolled_back
+
+
+def test_container_that_cannot_be_created_is_rolled_back_early(node: RollbackNode) -> None:
+    deploy_crashing(node, SECOND)
+    node.runtime.symptom, node.runtime.restarts = replace(EXITED, reason=Reason.START_FAILED), ()
+    assert node.settle(2, SECOND, 115).failing[0].rolled_back
