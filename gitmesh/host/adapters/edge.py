@@ -51,8 +51,8 @@ from gitmesh.trust.secret import Secret
 RESPONSE_TIMEOUT_SECONDS = 30.0
 """Caddy responds only once the new configuration is running."""
 
-HOLD_SECONDS = 30
-"""How long a request waits for a service that is down before it fails."""
+HOLD_SECONDS = 60
+"""How long a request waits for a service that is down before it fails, as with nginx's default timeouts."""
 
 _T = TypeVar("_T")
 _TRIES = 5

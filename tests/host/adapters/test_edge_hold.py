@@ -123,6 +123,11 @@ def test_request_waits_while_packets_are_dropped(site: Site) -> None:
         assert status.result() == 200
 
 
+def test_route_holds_requests_for_a_minute(site: Site) -> None:
+    path = f"/id/gitmesh-{site.app.as_}/handle/1/load_balancing/try_duration"
+    assert "60s" in str(admin_request(site.bench, "GET", path))
+
+
 def test_older_route_gains_a_bounded_hold(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     admin_request(site.bench, "DELETE", f"/id/gitmesh-{site.app.as_}/handle/1/load_balancing")
     monkeypatch.setattr(edge, "HOLD_SECONDS", 1)
