@@ -9,6 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.site import read_secret
 from gitmesh.app.nodes.waker import MAX_CONNECTIONS, Waker
 
 SSH = """\
@@ -36,3 +38,15 @@ def test_slow_nodes_are_bounded_and_disconnected(tmp_path: Path, monkeypatch: py
     started = [each.suffix[1:] for each in tmp_path.glob("ssh.*")]
     assert len(started) == MAX_CONNECTIONS
     assert not any(Path("/proc", pid).exists() for pid in started)
+
+
+def test_reading_a_secret_reuses_the_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "ssh").write_text('#!/bin/sh\necho "$@" >> "$0.log"\n')
+    (tmp_path / "ssh").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with closing(Waker(Mock(mesh=Mock(nodes={})))) as waker:
+        waker.wake("up")
+        waker.wait(30)
+    read_secret(Route("up"), "gitea@up.admin")
+    woken, read = (each for each in (tmp_path / "ssh.log").read_text().split() if "ControlPath=" in each)
+    assert woken == read and Path(read.partition("=")[2]).parent.is_dir()

@@ -14,10 +14,17 @@ from gitmesh.trust.documents import Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError
 
+SeenHistory = tuple[Deploy | None, str | None]
 
-def lost_history_warnings(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]:
+
+def seen_history(folder: Path, branch: str) -> SeenHistory:
+    """Return the deployment and the commit of main that the clone last saw."""
+    return _last_seen_deploy(folder, branch), last_seen_commit(folder, "main")
+
+
+def lost_history_warnings(folder: Path, history: SeenHistory, deploy: Deploy, main: str) -> list[str]:
     """Return a warning if origin, at `deploy` and the commit `main`, lacks history that the clone saw."""
-    seen, commit = _last_seen_deploy(folder, branch), last_seen_commit(folder, "main")
+    seen, commit = history
     if seen is not None and seen.seq >= deploy.seq and seen != deploy:
         missing = f"deploy {seen.seq}"
     elif commit not in (None, main) and is_ancestor(folder, main, str(commit)):

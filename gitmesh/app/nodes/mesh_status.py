@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.lost_history import lost_history_warnings
+from gitmesh.app.nodes.lost_history import SeenHistory, lost_history_warnings, seen_history
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
 from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
@@ -262,9 +262,15 @@ def fetch_remarks(checkout: Checkout) -> list[str]:
 
 def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
     """Fetch the mesh's current status. Raises `CommandError`, `VerificationError` and `RepoError`."""
+    return status_reader(repo, credentials)()
+
+
+def status_reader(repo: Path | None, credentials: Path | None = None) -> Callable[[], MeshStatus]:
+    """Read the clone once, and return a function that polls the status. Both raise like `collect_status`."""
     settings = open_settings(repo)
     checkout = open_readable(repo) if settings.mesh.broken or not settings.mesh.id else settings
-    return status_of(_fetch_verified(checkout, credentials, mail=True), credentials)
+    seen = seen_history(checkout.folder, checkout.mesh.branch)
+    return lambda: status_of(_fetch_verified(checkout, credentials, mail=True), credentials, seen)
 
 
 def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:
@@ -272,7 +278,9 @@ def fetch_with_reports(repo: Path | None, credentials: Path | None) -> Published
     return _fetch_verified(open_readable(repo), credentials, mail=True)
 
 
-def status_of(published: PublishedMesh, credentials: Path | None) -> MeshStatus:
+def status_of(
+    published: PublishedMesh, credentials: Path | None, seen: SeenHistory | None = None
+) -> MeshStatus:
     """Return the status of a mesh that was fetched with its reports. Raises like `collect_status`."""
     mesh, head, now, declared = (
         published.checkout.mesh,
@@ -286,7 +294,8 @@ def status_of(published: PublishedMesh, credentials: Path | None) -> MeshStatus:
         published.checkout, credentials, head, tip=published.main, revoked=revoked, now=now
     )
     if not any(each.alarm for each in nodes):
-        warnings += lost_history_warnings(published.checkout.folder, mesh.branch, head.deploy, published.main)
+        seen = seen or seen_history(published.checkout.folder, mesh.branch)
+        warnings += lost_history_warnings(published.checkout.folder, seen, head.deploy, published.main)
     newest = max(newest_root(published.checkout.files).root, head.trusted.root, key=lambda root: root.version)
     if mesh.rollout and mesh.rollout.skip:
         skipped = join_with_and(mesh.rollout.skip)

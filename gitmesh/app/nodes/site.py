@@ -11,6 +11,7 @@ import sys
 from msgspec import Struct
 
 from gitmesh.app.nodes.access import HERE, Route, root_command_line
+from gitmesh.app.nodes.shared_login import sharing_options
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
@@ -115,9 +116,12 @@ def read_secret(route: Route, secret: str) -> Secret | None:
     """Read a secret with `gitmesh reveal --now` over `route`, without prompts. Return None on failure."""
     words = ["--now", "--stdout", "--", secret]
     options = ("-o", "BatchMode=yes", "-o", f"ConnectTimeout={_TIMEOUT_SECONDS}")
-    command = [*route.ssh(*options), root_command_line(["reveal", *words])]
     if route.host == HERE:
         command = [sys.executable, "-m", "gitmesh", "reveal", f"--on={HERE}", *words]
+    else:
+        # Only join an open login: a new shared one would keep the pipes open. ssh uses the first value.
+        shared = ("-o", "ControlMaster=no", *sharing_options(route.host))
+        command = [*route.ssh(*options, *shared), root_command_line(["reveal", *words])]
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=60, check=False)
     except (FileNotFoundError, subprocess.TimeoutExpired):

@@ -8,7 +8,8 @@ from time import monotonic
 
 from msgspec import Struct
 
-from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.nodes.mesh_status import status_reader
+from gitmesh.app.nodes.shared_login import sharing_options
 from gitmesh.app.nodes.waker import START_DEPLOY, START_NEW_PULL, Waker
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import clone_origin_url
@@ -52,9 +53,10 @@ def sync_rounds(
     remotes = filter(is_ssh, {clone_origin_url(checkout.folder) or "", checkout.mesh.mailbox})
     with (
         closing(Waker(checkout)) as waker,
-        using_ssh_options({url: waker.sharing_options(ssh_destination(url)) for url in remotes}),
+        using_ssh_options({url: sharing_options(ssh_destination(url)) for url in remotes}),
     ):
-        finished, status = dict(waker.finished), collect_status(checkout.folder)
+        read_status = status_reader(checkout.folder)
+        finished, status = dict(waker.finished), read_status()
         began, affected = monotonic(), set[str]()
         while True:
             causes, unreachable = _relevant_causes(status, names), dict(waker.unreachable)
@@ -76,7 +78,7 @@ def sync_rounds(
                 waker.wait(0.2)
             try:
                 # In this order, the status includes the reports of all finished pulls.
-                finished, status = dict(waker.finished), collect_status(checkout.folder)
+                finished, status = dict(waker.finished), read_status()
             except RemoteError as error:
                 on_waiting(error.message)
 

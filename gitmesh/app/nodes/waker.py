@@ -5,17 +5,17 @@ Only the units that the timers start are started, so nodes fetch and verify ever
 
 from __future__ import annotations
 
-import hashlib
 import shlex
 from collections.abc import Hashable
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 from subprocess import DEVNULL, Popen
-from tempfile import TemporaryDirectory, TemporaryFile
+from tempfile import TemporaryFile
 from threading import Event, Lock
 from time import monotonic
 
-from gitmesh.app.nodes.access import HERE, route_in, ssh_settings
+from gitmesh.app.nodes.access import HERE, route_in
+from gitmesh.app.nodes.shared_login import sharing_options
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import SERVICE, START_PULL
@@ -49,8 +49,6 @@ class Waker:
         self._children: dict[str, Popen[bytes]] = {}
         self._pool = ThreadPoolExecutor(MAX_CONNECTIONS)
         self._changed, self._lock, self._is_closed = Event(), Lock(), False
-        # The default directory on macOS is too long for a socket's path.
-        self._sockets = TemporaryDirectory(prefix="gitmesh-", dir="/tmp", ignore_cleanup_errors=True)
 
     def wake(self, node: str, script: str = START_PULL, tag: Hashable = None, every: float = 3) -> None:
         """Run `script` on the node, unless it is busy or began that `tag` in the last `every` seconds."""
@@ -65,20 +63,12 @@ class Waker:
         self._changed.wait(seconds)
         self._changed.clear()
 
-    def sharing_options(self, host: str) -> tuple[str, ...]:
-        """Return ssh options that reuse one login to `host`, unless the user has configured that."""
-        if "controlpath" in ssh_settings(host):
-            return ()
-        path = f"{self._sockets.name}/{hashlib.sha256(host.encode()).hexdigest()[:16]}"
-        return "-o", "ControlMaster=auto", "-o", "ControlPersist=15", "-o", f"ControlPath={path}"
-
     def close(self) -> None:
         with self._lock:
             self._is_closed = True
             for child in self._children.values():
                 child.terminate()
         self._pool.shutdown(cancel_futures=True)
-        self._sockets.cleanup()
 
     def _run(self, node: str, script: str, tag: Hashable) -> None:
         try:
@@ -93,7 +83,7 @@ class Waker:
     def _run_as_root(self, node: str, script: str) -> None:
         route, command = self._route(node), ["sh", "-c", _AS_ROOT, "sh", "sh", "-c", script]
         if route.host != HERE:
-            command = [*route.ssh(*_SSH_OPTIONS, *self.sharing_options(route.host)), shlex.join(command)]
+            command = [*route.ssh(*_SSH_OPTIONS, *sharing_options(route.host)), shlex.join(command)]
         # A shared connection would keep a pipe open after the client is terminated.
         with TemporaryFile("w+", errors="replace") as errors:
             with self._lock:

@@ -52,7 +52,11 @@ fi
 # A job publishes no port. The node's other containers reach this one, with sign-up closed and no known password.
 gitea web &
 trap 'kill $!; wait' EXIT
-curl --silent --output /dev/null --retry 60 --retry-delay 1 --retry-all-errors --fail "$server/healthz"
+# curl's own retries are at least a second apart. If the server never responds, the next request reports it.
+for _ in {1..300}; do
+    if curl --silent --output /dev/null --fail "$server/healthz"; then break; fi
+    sleep 0.2
+done
 password=$(quoted "$(< /run/secrets/admin)")
 curl --silent --show-error --fail --output /dev/null --config - "$server/v1/admin/users/$name" << END
 request = PATCH
