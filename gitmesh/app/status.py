@@ -58,15 +58,15 @@ def _git_host_advice(repo: Path | None) -> str:
     )
 
 
-def filter_status(overview: Overview, names: Sequence[str]) -> Overview:
-    """Limit the overview to the named nodes, modules and assignments. Raises `UsageError`."""
+def filter_status(overview: Overview, names: Sequence[str], command: str = "gitmesh status") -> Overview:
+    """Limit the overview to the named nodes, modules and assignments. A `UsageError` suggests `command`."""
     nodes = overview.status.nodes
     ids = [id_ for node in nodes for id_ in node.assignments]
     known = [*(node.node for node in nodes), *ids, *(module_of(each) for each in ids)]
     for name in names:
         if name not in known:
             message = f"no deployed node, module or assignment is named `{name}`{did_you_mean(name, known)}"
-            raise UsageError(message, "gitmesh status")
+            raise UsageError(message, command)
     return overview.about(names)
 
 

@@ -12,6 +12,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.nodes.mesh_status import open_readable
 from gitmesh.app.nodes.sync_rounds import Round, is_deployed, sync_rounds
 from gitmesh.app.status import expiry_error, filter_status, status_errors
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.model.condition import MAIN, Reason, Severity
@@ -84,7 +85,17 @@ def _check_pushed(folder: Path) -> None:
     """Raise `CommandError` for unpushed commits on main, and warn about other work that origin lacks."""
     if git_output(folder, "rev-list", "-1", "origin/main..HEAD", "--"):
         if git_output(folder, "branch", "--show-current") == MAIN:
-            raise CommandError("main has commits that are not pushed", "git push && gitmesh sync")
+            raise _unpushed_error(folder)
         warn("warning: only origin's main is deployed, not the commits on this branch")
     if has_uncommitted(folder):
         warn("warning: this clone has uncommitted changes, which are not deployed")
+
+
+def _unpushed_error(folder: Path) -> CommandError:
+    """Return an error that suggests a push only if origin is likely to accept it."""
+    head, push = open_mesh(folder, "HEAD").fetched(), "git push && gitmesh sync"
+    if git_output(folder, "rev-list", "-1", "HEAD..origin/main", "--"):
+        return CommandError("main has unpushed commits and is behind origin", f"git pull --rebase && {push}")
+    if head.resolve()[1]:
+        return CommandError("main has unpushed commits that would be refused", "gitmesh check")
+    return CommandError("main has commits that are not pushed", push)

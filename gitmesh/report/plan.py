@@ -155,7 +155,8 @@ def _describe_step(step: Step) -> str:
 def _describe_value_change(value: ValueChange) -> str:
     major = " (MAJOR version change)" if value.major else ""
     same = (
-        f"; the digest is unchanged, so the old image still runs: gitmesh image pin {value.module}"
+        f"; the digest is unchanged, so the same image still runs. "
+        f"If you edited the tag by hand: gitmesh image pin {value.module}"
         if value.same_digest
         else ""
     )

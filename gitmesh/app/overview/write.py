@@ -8,11 +8,13 @@ from pathlib import Path
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
+from gitmesh.repo.git.path_grammar import TOP_FOLDERS
 from gitmesh.report.web.pages import PAGE_FOLDERS, marker_for
 
 
 def write_site(folder: Path, files: Mapping[str, bytes]) -> list[str]:
     """Write `files`, then remove stale pages and return their paths. Raises `CommandError` and `OSError`."""
+    _check_outside_mesh_files(folder.resolve())
     for name in files:
         path = folder / name
         if (path.exists() or path.is_symlink()) and not _is_generated(folder, name):
@@ -36,6 +38,16 @@ def write_site(folder: Path, files: Mapping[str, bytes]) -> list[str]:
         for name in stale:
             (folder / name).unlink()
     return stale
+
+
+def _check_outside_mesh_files(folder: Path) -> None:
+    """Refuse a mesh repository's root and the directories that it loads. CI may build in any other."""
+    for mesh in (each for each in (folder, *folder.parents) if (each / "mesh.yaml").is_file()):
+        if folder == mesh or folder.relative_to(mesh).parts[0] in TOP_FOLDERS:
+            raise CommandError(
+                f"{folder} is for the mesh's own files; nothing was written",
+                shlex.join(("gitmesh", "overview", f"{mesh}-overview")),
+            )
 
 
 def _is_generated(folder: Path, name: str) -> bool:

@@ -195,7 +195,12 @@ def _render_outcome(before: Checkout, after: Checkout) -> str:
     new, refusals = (after if refused_before else replace(after, record=old.record)).resolve()
     if refusals:
         return f"still to fix:\n\n{refusals_text(refusals, after.files)}"
-    return "" if refused_before else plan.as_text(plan_mesh(old, new), before.where)
+    if refused_before:
+        return ""
+    planned = plan_mesh(old, new)
+    # These digests came from the registry, so an unchanged one is not a forgotten pin.
+    values = tuple(replace(each, same_digest=False) for each in planned.values)
+    return plan.as_text(replace(planned, values=values), before.where)
 
 
 def _lookups_json(found: ImageLookups) -> Iterator[dict[str, Json]]:

@@ -53,7 +53,7 @@ def list_services(
         if unknown := [each for each in states if each not in SERVICE_STATES]:
             raise UsageError(f"unknown state `{unknown[0]}`; available: {', '.join(SERVICE_STATES)}")
         overview = read_status(repo, credentials)
-        overview = filter_status(overview, names) if names else overview
+        overview = filter_status(overview, names, "gitmesh list") if names else overview
     services = [each for each in services_of(overview) if not states or each.state in states]
     if form == "json":
         click.echo(json.dumps({"v": 1, "services": to_builtins(services)}))

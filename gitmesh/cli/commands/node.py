@@ -82,6 +82,7 @@ def node() -> None:
 @click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
 @_enrol_on_option
 @_token_file_option
+@click.option("--yes", "-y", is_flag=True, help="With --on, commit and push without asking.")
 @pr_option
 @repo_option
 def add(
@@ -92,6 +93,7 @@ def add(
     labels: tuple[str, ...],
     host: str | None,
     token_file: Path | None,
+    yes: bool,
     repo: Path | None,
 ) -> None:
     """Add a node to the mesh.
@@ -128,7 +130,7 @@ def add(
     print_enrolment(enrol_on(checkout, file, host, print_step))
     _update_forge(checkout, name)
     if not is_proposing():
-        _offer_push(checkout.folder.resolve(), file)
+        _offer_push(checkout.folder.resolve(), file, yes=yes)
 
 
 def _update_forge(checkout: Checkout, name: str, *, revoke: bool = False) -> None:
@@ -157,29 +159,34 @@ def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path 
     )
 
 
-def _offer_push(folder: Path, file: NodeFile) -> None:
+def _may_publish(folder: Path, question: str, *, yes: bool) -> bool:
+    """Return whether the operator agrees, and publishing would include none of their other commits."""
+    if is_in_sync_with_origin(folder):
+        return yes or (is_interactive() and click.confirm(question, default=True))
+    if yes:
+        raise CommandError(
+            "the node is enrolled, but nothing was pushed, because this clone differs from origin's main\n"
+            "commit and push the node's file yourself",
+            "git status",
+        )
+    return False
+
+
+def _offer_push(folder: Path, file: NodeFile, *, yes: bool) -> None:
     """Offer to commit and push only the node's file. Otherwise, print the commands to do so."""
     if reviewed_forge(folder):
-        _offer_pull_request(folder, file)
+        _offer_pull_request(folder, file, yes=yes)
         return
     lines = f"git add {file.path} && git commit -qm 'Add the node {file.name}' {file.path} && git push -q"
-    if (
-        is_interactive()
-        and is_in_sync_with_origin(folder)
-        and click.confirm("Commit and push?", default=True)
-    ):
+    if _may_publish(folder, "Commit and push?", yes=yes):
         run_steps([ShellStep(folder, lines)], print_step)
         click.echo(f"next: gitmesh add MODULE --node {file.name}")
     else:
         click.echo(f"next: {lines}")
 
 
-def _offer_pull_request(folder: Path, file: NodeFile) -> None:
-    if (
-        is_interactive()
-        and is_in_sync_with_origin(folder)
-        and click.confirm("Open a pull request?", default=True)
-    ):
+def _offer_pull_request(folder: Path, file: NodeFile, *, yes: bool) -> None:
+    if _may_publish(folder, "Open a pull request?", yes=yes):
         for line in propose(folder, f"Add the node {file.name}", [file.path]).describe().splitlines():
             click.echo(safe(line))
     else:

@@ -34,6 +34,7 @@ from gitmesh.core.model.refusal import At
 
 LIMITS = ("memory", "cpus", "nofile")
 KEY_PATTERN = rf"^(?:({NAME})\.)?(env\.[A-Za-z_][A-Za-z0-9_.-]*|limits\.(?:{'|'.join(LIMITS)}))$"
+_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,6})?) ?([kmgt])i?b?")
 _Part = TypeVar("_Part", Container, ConditionalPart)
 
 
@@ -66,6 +67,15 @@ class Setting(Struct, frozen=True):
             case "env", {"secret": str(name), **rest} if name and not rest:
                 return name
         return None
+
+    @property
+    def limit(self) -> Json:
+        """Return the value, with a size such as `512MB` or `1.5 GiB` in the form that nodes read."""
+        size = _SIZE.fullmatch(str(self.value).lower())
+        if size is None:
+            return self.value
+        amount, unit = size.groups()
+        return amount + unit if amount.isdigit() else f"{int(float(amount) * 1024 ** 'bkmgt'.index(unit))}b"
 
     @property
     def requirement(self) -> Requirement:
@@ -170,7 +180,7 @@ def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
 def _with_setting(container: Container, setting: Setting, read: Ref) -> Container:
     name = setting.key.name
     if setting.key.section == "limits":
-        limits = {**container.plain.get("limits", {}), name: setting.value}
+        limits = {**container.plain.get("limits", {}), name: setting.limit}
         return replace(container, plain={**container.plain, "limits": limits})
     container = replace(
         _without_variable(container, name),

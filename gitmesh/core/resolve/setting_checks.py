@@ -42,9 +42,9 @@ def setting_problem(module: Module, setting: Setting, assignment: Assignment | N
     key, value = setting.key, setting.value
     if key.section == "limits":
         pattern, expected = _LIMIT_FORMS[key.name]
-        if not re.fullmatch(pattern, str(value)):
+        if not re.fullmatch(pattern, str(setting.limit)):
             return f"expected {expected}"
-        return limit_problem(key.name, value)
+        return limit_problem(key.name, setting.limit)
     if setting.secret is None:
         if not isinstance(value, str | int):
             return "expected text, or `{secret: NAME}` with the name of a handed secret"

@@ -14,7 +14,9 @@ from gitmesh.trust.secret import Secret
 
 _SHELL = ("sh", "-c", 'exec "$(command -v bash || echo sh)"')
 CLIENTS = {
-    "postgres": "PGPASSWORD=$password PGHOST=127.0.0.1 PGPORT=$port PGUSER=$user PGDATABASE=$name exec psql"
+    # Debian's psql defaults to `pager`, and shows no result in an image that lacks it.
+    "postgres": "PAGER=${PAGER-$(command -v less || command -v more || echo cat)} "
+    "PGPASSWORD=$password PGHOST=127.0.0.1 PGPORT=$port PGUSER=$user PGDATABASE=$name exec psql"
     " -v ON_ERROR_STOP=1",
     "mariadb": 'MYSQL_PWD=$password exec "$(command -v mariadb || echo mysql)" '
     '--host=127.0.0.1 --port="$port" --user="$user" --database="$name"',

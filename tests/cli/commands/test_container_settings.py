@@ -95,6 +95,8 @@ def test_container_key_wins_and_jobs_keep_their_own_values(mesh):
         ("env.PASSWORD", "x", "value-type"),
         ("env.A", "two\nlines", "value-type"),
         ("limits.memory", "512", "value-type"),
+        ("limits.memory", "1MB", "value-type"),
+        ("limits.memory", "1,5GB", "value-type"),
         ("limits.cpus", "many", "value-type"),
         ("limits.disk", "1g", "key-unknown"),
         ("other.env.A", "x", "key-unknown"),
@@ -165,3 +167,11 @@ def test_secret_variable_reaches_the_node_through_the_vault(world, monkeypatch):
     for key in ("env.TOKEN", "env.KEY_FILE"):
         set_value("gitea@athens", key, "--unset")
     assert set(resolved(world.mesh).mesh.handed) == before
+
+
+@pytest.mark.parametrize(
+    ("typed", "size"), [("512MB", "512m"), ("2 GiB", "2g"), ("512Mi", "512m"), ("1.5g", "1610612736b")]
+)
+def test_memory_accepts_common_spellings(mesh, typed, size):
+    set_value("app@athens", "limits.memory", typed)
+    assert containers(mesh)[0].plain["limits"]["memory"] == size

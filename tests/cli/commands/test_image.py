@@ -212,6 +212,13 @@ def test_set_changes_only_the_selected_images(mesh, registry):
     assert file.read_text().count(digest) == 1
 
 
+def test_new_tag_of_the_same_image_needs_no_pin(mesh, registry):
+    digest = registry.push("example/notes:1.1")
+    file = write_notes_module(mesh, f":1.0@{digest}")
+    assert "gitmesh image pin" not in run("image", "set", "notes", "1.1")
+    assert f":1.1@{digest}" in file.read_text()
+
+
 def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
     write_web_and_worker(mesh)
     digest = registry.push("example/notes:1.1")

@@ -128,6 +128,8 @@ def test_list_and_status_show_urls(settled: World) -> None:
     healthy = {each["module"] for each in read("--state=healthy")["services"]}
     assert "gitmesh-vault" in healthy and "postgres" not in healthy  # its server does not respond
     assert gitmesh("list", "--state=fine").exit_code == 2
+    misspelt = gitmesh("list", "gitae", "--repo", settled.mesh, "--format=json")
+    assert json.loads(misspelt.stdout)["error"]["command"] == "gitmesh list"
 
 
 # --- what if -------------------------------------------------------------------------------------------

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest.mock import Mock
 
 import jsonschema
 import pytest
 
-from gitmesh.app.nodes import sync_rounds
+from gitmesh.app.nodes import lost_history, mesh_status, sync_rounds
 from gitmesh.app.nodes.waker import START_DEPLOY, Waker
 from gitmesh.assets import asset
 from tests.cli.mesh_setup import gitmesh
@@ -82,5 +83,18 @@ def test_unpushed_and_refused_commits_are_not_reported_as_deployed(mesh: World) 
     mesh.write("assignments/athens/nothing.yaml", "{}\n")
     git(mesh.mesh, "commit", "--allow-empty", "-qm", "Not pushed")
     assert sync(mesh, code=1)["error"]["command"] == "git push && gitmesh sync"
-    mesh.commit_push()
+    git(mesh.mesh, "add", ".")
+    git(mesh.mesh, "commit", "-qm", "Refused")
+    assert sync(mesh, code=1)["error"]["command"] == "gitmesh check"
+    git(mesh.mesh, "push", "-q", "origin", "main")
     assert sync(mesh, code=3)["result"] == "refused"
+    git(mesh.mesh, "commit", "--amend", "-qm", "Diverged")
+    assert sync(mesh, code=1)["error"]["command"].startswith("git pull --rebase")
+
+
+def test_polls_read_the_clone_once(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mesh_status, "open_settings", opened := Mock(wraps=mesh_status.open_settings))
+    monkeypatch.setattr(lost_history, "_last_seen_deploy", seen := Mock(wraps=lost_history._last_seen_deploy))
+    mesh.commit_push()
+    sync(mesh, "notes@athens", code=0)
+    assert (opened.call_count, seen.call_count) == (1, 1)

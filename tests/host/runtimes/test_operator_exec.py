@@ -119,3 +119,10 @@ def test_input_terminal_and_exit_code_are_passed(settled, podman):
     with os.fdopen(keyboard, "wb", buffering=0) as keys, os.fdopen(terminal, "rb") as tty:
         keys.write(b"test -t 0 && test -t 1 && exit 5; exit 6\n")
         assert subprocess.run(command, stdin=tty, stdout=tty, stderr=tty, timeout=60).returncode == 5
+
+
+def test_psql_gets_a_pager_that_the_image_has(tmp_path):
+    (tmp_path / "cat").symlink_to(shutil.which("cat"))
+    (tmp_path / "psql").write_text('#!/bin/sh\necho row | "${PAGER-pager}"\n')  # Debian's default
+    (tmp_path / "psql").chmod(0o755)
+    assert subprocess.check_output(["/bin/sh", "-c", CLIENTS["postgres"]], env={"PATH": tmp_path}) == b"row\n"

@@ -117,6 +117,15 @@ def test_foreign_page_is_not_overwritten(files: dict[str, bytes], tmp_path: Path
     assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
 
 
+@pytest.mark.parametrize("folder", [".", "nodes", "modules/site"])
+def test_pages_are_not_mixed_with_mesh_files(files: dict[str, bytes], tmp_path: Path, folder: str) -> None:
+    (tmp_path / "mesh.yaml").touch()
+    with pytest.raises(CommandError):
+        write_site(tmp_path / folder, files)
+    assert [each.name for each in tmp_path.iterdir()] == ["mesh.yaml"]
+    write_site(tmp_path / "public", files)
+
+
 def test_command_survives_a_rewritten_main(world: World, tmp_path: Path) -> None:
     git(world.mesh, "commit", "--amend", "-m", "rewritten")
     git(world.mesh, "push", "--force", "origin", "main")
