@@ -7,6 +7,7 @@ might reject or truncate, and every repository that is damaged or has hooks.
 from __future__ import annotations
 
 import subprocess
+import threading
 import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -22,12 +23,13 @@ from gitmesh.repo.git.run import run_git
 @contextmanager
 def in_process_git() -> Iterator[None]:
     """Handle gitmesh's git transport in this process for the duration of the context."""
+    lock = threading.Lock()  # like git, a push must compare and update a ref in one step
 
     def run(arguments: Sequence[str], url: str, repo: Path | None, *more) -> subprocess.CompletedProcess[str]:
         play, output = _HANDLERS.get(arguments[0]), None
         if play is not None and url.startswith("file://"):
             end = arguments.index("--")
-            with suppress(pygit2.GitError, KeyError, OSError):
+            with lock, suppress(pygit2.GitError, KeyError, OSError):
                 origin = pygit2.Repository(url.removeprefix("file://"))
                 here = repo and pygit2.Repository(str(repo))
                 if not _has_hooks(origin):
