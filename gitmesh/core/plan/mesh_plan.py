@@ -12,7 +12,6 @@ from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
-from gitmesh.core.declare.network import build_network
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,
@@ -35,6 +34,7 @@ from gitmesh.core.plan.node_plan import (
     plan_node,
     renewal_step,
 )
+from gitmesh.core.plan.peer_plan import with_peer_steps
 from gitmesh.core.plan.review import ValueChange, changed_values
 from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
@@ -126,7 +126,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         node: tuple(
             _with_secret_moves(each, previous_ids, carried, unseen.get(each.assignment, ())) for each in plans
         )
-        for node, plans in planned.items()
+        for node, plans in with_peer_steps(planned, old.mesh, new.mesh)
         if plans
     }
     changed = {each.assignment for plans in nodes.values() for each in plans}
@@ -167,9 +167,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
 
 
 def _affected_parts(old: Resolution, new: Resolution) -> tuple[Resolution, Resolution]:
-    """Return both resolutions without the nodes whose plan is certain to be empty."""
-    if build_network(old.mesh).peers != build_network(new.mesh).peers:
-        return old, new  # a plan lists a changed peer under every node
+    """Return both resolutions without the nodes for which at most the shared network changes."""
     nodes = affected_nodes(digest_inputs(old), digest_inputs(new))
     return select_nodes(old, nodes), select_nodes(new, nodes)
 

@@ -159,22 +159,6 @@ def _wireguard_steps(old: Declaration, new: Declaration) -> Iterator[Step]:
     before, after = old.wireguard, new.wireguard
     if (before and before.port) != (after and after.port):
         yield Step(Verb.CHANGE_NODE, "wireguard", (f"at UDP port {after.port}" if after else "removed",))
-    old_peers, new_peers = before.peers if before else {}, after.peers if after else {}
-    if old_peers == new_peers:
-        return
-    for name in sorted(old_peers.keys() | new_peers.keys()):
-        if name not in new_peers:
-            yield Step(Verb.CHANGE_NODE, f"peer {name}", ("removed",))
-        elif (peer := new_peers[name]) != old_peers.get(name):
-            key = (
-                "new"
-                if name not in old_peers
-                else "the same key"
-                if old_peers[name].key == peer.key
-                else "a new key"
-            )
-            at = f"at {peer.endpoint}" if peer.endpoint else "without an endpoint"
-            yield Step(Verb.CHANGE_NODE, f"peer {name}", (f"{key}, {peer.address} {at}",))
 
 
 def _registry_steps(old: Declaration, new: Declaration) -> Iterator[Step]:
