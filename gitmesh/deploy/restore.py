@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from contextlib import suppress
 
@@ -19,6 +20,7 @@ from gitmesh.deploy.replay import (
     replay_record,
 )
 from gitmesh.deploy.reports import active_nodes, fetch_verified_reports
+from gitmesh.repo.git.history import versions
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import read_files, read_ref
 from gitmesh.repo.git.transport import DamagedRepoError, PushRaceError, RepoError, without_credentials
@@ -124,6 +126,10 @@ def _check_never_deployed(origin: Origin, remote_state: RemoteState) -> None:
 
     Reports cannot show this, because a hook on a new git host deploys before any node has reported there.
     """
+    # A replay resolves every commit, and finds nothing unless some version of a file has one of these keys.
+    history = versions(origin.cache, remote_state.commit, "*.yaml")
+    if not any(re.search(rb"\b(was|moved)\W*:", each) for each in history):
+        return
     replayed = replay_record(origin.cache, EMPTY, "", remote_state.commit)
     without_history = remote_state.resolve()[0].record
     with_history = replace(remote_state, upon=replayed).resolve()[0].record
