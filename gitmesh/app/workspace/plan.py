@@ -15,6 +15,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed_files
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
@@ -69,11 +70,11 @@ def plan_checkout(
     on_progress("reading base")
     old = replace(open_mesh(new.folder, base, like=new), where=new.where)
     on_progress("resolving base")
-    before, refusals = old.resolve()
     # The deployed commit may fail a check from a newer release, and its fix needs a plan too.
-    counted = old.refused if base == deployed and before.complete else refusals
+    before = resolve(old.mesh, old.record, validate=False) if base == deployed else old.resolve()[0]
+    counted = old.refused if base == deployed and before.complete else old.resolve()[1]
     if {each.code for each in counted} - CANNOT_RUN:
-        raise UnresolvedCommitError("base", old, refusals)
+        raise UnresolvedCommitError("base", old, old.resolve()[1])
     # Resolve head with base's allocations, or it could allocate the same port again.
     new = replace(new, record=before.record)
     on_progress("resolving head")

@@ -105,12 +105,12 @@ class Resolution(Struct, frozen=True):
         return FieldReader(self.mesh, self.bindings)
 
 
-def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resolution:
+def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate: bool = True) -> Resolution:
     """Resolve `mesh`, keeping the allocations in `record` stable.
 
     The `earlier` mesh only decides which of two claims to a name, identity, port or path is refused. Each
     stage refuses only the values that it cannot produce and continues, so one run reports every mistake
-    (B10). `CHECKS` then validates the values.
+    (B10). `CHECKS` then validates the values, unless `validate` is false.
     """
     record = drop_dead_transfers(mesh, record)
     # Apply renames and moves first, or a moved assignment would look like a removal and an addition.
@@ -165,7 +165,8 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         *version_refusals,
         *decided.refusals,
     ]
-    refusals = [*stage_refusals, *folder_refusals, *(each for check in CHECKS for each in check(draft))]
+    checks = CHECKS if validate else ()
+    refusals = [*stage_refusals, *folder_refusals, *(each for check in checks for each in check(draft))]
     return Resolution(
         mesh=mesh,
         bindings=bindings,

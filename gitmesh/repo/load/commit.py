@@ -128,9 +128,9 @@ class _CommitLoader:
         """Return (value, whether it matches the schema) and record refusals. An empty file is {}."""
         return self._load_once(file, lambda: self._parse(kind, file))
 
-    def _load_once(self, file: str, build: Callable[[], _T]) -> _T:
-        """Return `build()`, which must depend only on `file`. Reuse its result unless it added a refusal."""
-        key, refused = (file, self.files[file]), len(self.refusals)
+    def _load_once(self, file: str, build: Callable[[], _T], *inputs: object) -> _T:
+        """Return `build()`, which must depend only on `file` and `inputs`. Reuse it unless it is refused."""
+        key, refused = (file, self.files[file], *inputs), len(self.refusals)
         result: _T | None = self.cache.loaded.get(key)
         if result is None:
             result = build()
@@ -318,6 +318,14 @@ class _CommitLoader:
     ) -> dict[str, Module]:
         modules = {}
         broken = {each.removeprefix("contracts/") for each in self.broken if each.startswith("contracts/")}
+        shared = repr((contracts, seats, sorted(broken)))
+
+        def build(file: str, value: Json, extra_files: Mapping[str, bytes]) -> Module | None:
+            module, refused = read_module(file, value, extra_files)
+            refused += check_module(module, contracts, seats, broken)
+            self.refusals += refused
+            return None if refused else module
+
         for name, files in self.paths.modules.items():
             file = self._select_definition("module", name, files)
             value, is_valid = self.read("module", file)
@@ -334,10 +342,9 @@ class _CommitLoader:
             artifacts = [each for each in sources if each is not None]
             self.refusals += [each for each in artifacts if each not in self.refusals]
             if is_valid and self._check_name_matches("module", name, file, value):
-                module, refused = read_module(file, value, extra_files)
-                refused += check_module(module, contracts, seats, broken)
-                self.refusals += refused
-                if not refused and not artifacts:
+                inputs = shared, overridden, *extra_files.items()  # the files include the override
+                module = self._load_once(file, partial(build, file, value, extra_files), *inputs)
+                if module and not artifacts:
                     modules[name] = module
             if name not in modules:
                 self.broken.add(f"modules/{name}")

@@ -44,8 +44,8 @@ class Cache:
         self._kept: dict[str, str] = {} if path is None else _load_entries(path)
         self._used: dict[str, str] = {}
         self._new = 0
-        self.loaded: dict[tuple[str, bytes], Any] = {}
-        """The loader's results by (file, content), so that a process loads each file only once."""
+        self.loaded: dict[tuple[object, ...], Any] = {}
+        """The loader's results by file, content and other inputs, so that each is loaded only once."""
 
     @classmethod
     def of(cls, repo: Path, environment: Mapping[str, str] = os.environ) -> Self:

@@ -16,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from benchmarks import synthetic
 from gitmesh import fsops
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
@@ -286,3 +287,12 @@ def test_random_edits_load_identically_with_cache(edits: list[tuple[str, int, in
         blob = files[name]
         files[name] = blob[:place] + bytes([byte]) + blob[place:]
         assert loaded(files, path) == load(files, shared) == load(files)
+
+
+@pytest.mark.parametrize("removed", ["contracts/", ".sh"])
+def test_a_module_is_reused_until_one_of_its_inputs_changes(removed: str) -> None:
+    files, shared = dict(synthetic.mesh_files(2, assignments=1, modules=4)), Cache()
+    first = load(files, shared)[0].modules
+    assert load(files, shared)[0].modules["app0"] is first["app0"]
+    rest = {path: blob for path, blob in files.items() if removed not in path}
+    assert load(rest, shared)[0].modules == load(rest)[0].modules != first
