@@ -21,7 +21,7 @@ from gitmesh.trust.document_bytes import check_version
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.parts import (
     DECLARATION,
-    NONE,
+    EMPTY,
     PARTS,
     join_document,
     require_file,
@@ -39,7 +39,7 @@ def declaration_blob(declaration: Declaration) -> bytes:
 
 
 def declaration_files(
-    declaration: Declaration, formats: str, kept: Mapping[str, str] = NONE
+    declaration: Declaration, formats: str, kept: Mapping[str, str] = EMPTY
 ) -> dict[str, bytes]:
     """Return a declaration's published files, by path in its node's folder. See `split_document`."""
     if not can_read(formats, V0_3):
@@ -51,7 +51,7 @@ def network_blob(network: Network) -> bytes:
     return canonical.encode(encode_document(network))
 
 
-def read_declaration(blob: bytes, files: Mapping[str, bytes] = NONE, folder: str = "") -> Declaration:
+def read_declaration(blob: bytes, files: Mapping[str, bytes] = EMPTY, folder: str = "") -> Declaration:
     """Decode an approved declaration with its parts and the network, which the caller has verified.
 
     Raises `VerificationError`: malformed, version, missing, digest.

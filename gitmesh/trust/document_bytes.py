@@ -20,7 +20,7 @@ from gitmesh.trust.documents import Slice, Slices
 from gitmesh.trust.envelope import DocumentKind, open_envelope, read_unverified, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
-from gitmesh.trust.parts import NONE, SLICE, Layout, join_document, split_document, without_parts
+from gitmesh.trust.parts import EMPTY, SLICE, Layout, join_document, split_document, without_parts
 from gitmesh.trust.sshsig import VerifyingKey
 
 
@@ -89,7 +89,7 @@ def read_signed(
     threshold: int = 1,
     limit: int = canonical.DEFAULT_LIMIT,
     layout: Layout | None = None,
-    files: Mapping[str, bytes] = NONE,
+    files: Mapping[str, bytes] = EMPTY,
 ) -> tuple[Document, str]:
     """Verify that `threshold` of `keys` signed a document for `mesh`. Return it and its payload digest.
 
@@ -115,14 +115,14 @@ def unsigned_bytes(document: Slice | Slices) -> bytes:
     return canonical.encode(encode_document(document, strict=True))
 
 
-def slice_files(value: Json, formats: str, kept: Mapping[str, str] = NONE) -> dict[str, bytes]:
+def slice_files(value: Json, formats: str, kept: Mapping[str, str] = EMPTY) -> dict[str, bytes]:
     """Return a slice's published files, by path in its node's folder. See `split_document`."""
     if not can_read(formats, V0_3):
         return {"slice.json": canonical.encode(value)}
     return split_document(SLICE, value, kept)
 
 
-def read_slice(blob: bytes, files: Mapping[str, bytes] = NONE, folder: str = "") -> Slice:
+def read_slice(blob: bytes, files: Mapping[str, bytes] = EMPTY, folder: str = "") -> Slice:
     """Decode a slice with its parts, without checking the digest of `blob`.
 
     Raises `VerificationError`: malformed, version, missing, digest.

@@ -28,7 +28,7 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 PARTS = "parts"
 MANY_ENTRIES = 256
 """A mailbox document is split only if it has more entries than this."""
-NONE: Mapping[str, Any] = MappingProxyType({})
+EMPTY: Mapping[str, Any] = MappingProxyType({})
 
 
 class Table(Struct, frozen=True):
@@ -87,11 +87,11 @@ DECLARATION = Layout("declaration", _declaration_tables)
 SLICE = Layout("slice", _slice_tables)
 
 
-def split_document(layout: Layout, value: Json, kept: Mapping[str, str] = NONE) -> dict[str, bytes]:
+def split_document(layout: Layout, value: Json, kept: Mapping[str, str] = EMPTY) -> dict[str, bytes]:
     """Return a document's index and parts by path. Raises `NotCanonicalError`.
 
-    `kept` has the digests of published parts that `value` may lack in part. Nested tables are moved out of
-    `value`, not copied.
+    `kept` has the digests of published parts to reuse, whose entries `value` may omit. Nested tables are
+    moved out of `value`, not copied.
     """
     index, parts = dict(value), dict[str, Json]()
     for table, parent in _find_tables(layout, index):

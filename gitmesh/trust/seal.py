@@ -124,7 +124,7 @@ def confirms_files(
 
 
 def open_confirms(
-    blob: bytes, slice_: Slice, mesh: str, key: SealingKey, files: Mapping[str, bytes] = parts.NONE
+    blob: bytes, slice_: Slice, mesh: str, key: SealingKey, files: Mapping[str, bytes] = parts.EMPTY
 ) -> OpenedConfirms:
     """Verify a node's confirmations against its approved slice and decrypt them with the vault's `key`.
 

@@ -40,7 +40,7 @@ from gitmesh.trust.documents import (
 )
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import raw_signing_key
-from gitmesh.trust.parts import DECLARATION, NONE, SLICE, require_digest, require_file, verified_parts
+from gitmesh.trust.parts import DECLARATION, EMPTY, SLICE, require_digest, require_file, verified_parts
 from gitmesh.trust.root import TrustedRoot, check_root, next_root, root_version_of
 from gitmesh.trust.sshsig import raw_key, verifying_keys
 from gitmesh.trust.vault_index import INDEX_PARTS, VaultIndex
@@ -336,7 +336,7 @@ def open_slice(
     node: str,
     shard: bytes | None,
     slice_: bytes | None,
-    files: Mapping[str, bytes] = NONE,
+    files: Mapping[str, bytes] = EMPTY,
     *,
     folder: str = "",
 ) -> Slice:
@@ -428,7 +428,7 @@ def _check_own_slice(own_slice: Slice, node: str, keys: OwnKeys) -> None:
 
 
 def verify_index(
-    blob: bytes, verified: VerifiedBundle, counters: Counters, files: Mapping[str, bytes] = NONE
+    blob: bytes, verified: VerifiedBundle, counters: Counters, files: Mapping[str, bytes] = EMPTY
 ) -> tuple[VaultIndex, Counters]:
     """Verify the vault's index for this node. Return the index and the updated counters (S3).
 

@@ -1,7 +1,7 @@
 """Select the container or database for `gitmesh exec`, and run the command on this node.
 
 A database client runs in the container of its server, because an application's image rarely has one. The
-server's node already holds each consumer's login, so the password does not travel.
+server's node already holds each consumer's login, so the password never leaves that node.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from gitmesh.host.runtimes.units import MeshOwner
 def exec_in_service(
     root: Path, name: str, command: Sequence[str], *, container: str | None, user: str | None, terminal: bool
 ) -> int:
-    """Run `command`, or else a shell, in a service's container. Raises `CommandError`."""
+    """Run `command` (default: a shell) in a service's container. Raises `CommandError`."""
     with access.node_errors("exec"):
         declaration, id_ = access.local_assignment(root, name)
     names = list(declaration.assignments[id_].containers)

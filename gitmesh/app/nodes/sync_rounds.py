@@ -23,7 +23,7 @@ from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus
 
 _HOOK_SECONDS = 3
-"""The head start of a bare repository's hook, with which the controller's job would only race."""
+"""How long a bare repository's hook gets to deploy before the controller's job is started too."""
 _MAX_PAUSE_SECONDS = 10
 _NEEDS_VAULT = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROTATING)
 _NEEDS_NO_PULL = (Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING, Reason.AWAITS_TAKE_OVER)
@@ -61,7 +61,7 @@ def sync_rounds(
         while True:
             causes, unreachable = _relevant_causes(status, names), dict(waker.unreachable)
             for node, why in unreachable.items():
-                on_waiting(f"{node} cannot be reached as root and is left to its timer: {why}")
+                on_waiting(f"cannot reach {node} as root, so it will only pull on its timer: {why}")
             if is_deployed(status):
                 affected.update(*(_nodes_of(each, status, checkout) for each in causes))
                 affected.update(each.node for each in Overview(status, ()).about(names).status.nodes)
@@ -89,7 +89,7 @@ def is_deployed(status: MeshStatus) -> bool:
 
 
 def _required_work(status: MeshStatus, affected: set[str], finished: _Tags) -> _Tags:
-    """Return the tag that each node must finish before its report counts, with the vault's node first."""
+    """Return the `Waker` tag of the run that makes each node's report current, the vault's node first."""
     if not is_deployed(status):
         return {node_of(status.controller): START_DEPLOY} if status.controller else {}
     vault, active = node_of(status.vault), {each.node for each in status.nodes if each.approved}

@@ -1,6 +1,6 @@
 """Start the pull or the controller's job on nodes now, over the operator's SSH login.
 
-Only the units that the timers start are started, so nodes fetch and verify everything as usual.
+This starts the same units as the timers, so nodes fetch and verify everything as usual.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ START_NEW_PULL = (
 )
 """`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
 MAX_CONNECTIONS = 8
-"""The nodes that work at once. By default, a git or jump host drops logins beyond ten concurrent ones."""
+"""How many nodes work at once. By default, sshd on a git or jump host drops logins beyond ten at a time."""
 _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"'
 _SSH_OPTIONS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10", *SSH_KEEPALIVE)
 
@@ -36,8 +36,8 @@ _SSH_OPTIONS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10", *SSH_KEEPALIVE
 class Waker:
     """Runs scripts on nodes in the background. Closing it disconnects, and systemd finishes the work.
 
-    `finished` has the tag of each node's last completed script, and `unreachable` the error of each node on
-    which none can run.
+    A tag is the caller's identifier for a run. `finished` has the tag of each node's last completed run, and
+    `unreachable` has the error of each node on which SSH or sudo failed.
     """
 
     def __init__(self, checkout: Checkout) -> None:

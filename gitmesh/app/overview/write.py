@@ -45,7 +45,7 @@ def _check_outside_mesh_files(folder: Path) -> None:
     for mesh in (each for each in (folder, *folder.parents) if (each / "mesh.yaml").is_file()):
         if folder == mesh or folder.relative_to(mesh).parts[0] in TOP_FOLDERS:
             raise CommandError(
-                f"{folder} is for the mesh's own files; nothing was written",
+                f"{folder} is reserved for the mesh's configuration; nothing was written",
                 shlex.join(("gitmesh", "overview", f"{mesh}-overview")),
             )
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from gitmesh.report.overview import Overview
 
 _POLL_SECONDS = 10
-"""The polling interval of --watch. Each poll connects to git twice, and nodes report once a minute."""
+"""The polling interval of --watch. Each poll connects to git twice."""
 
 
 @click.command(epilog="Example: gitmesh status --watch")

@@ -42,8 +42,8 @@ def sync(names: Sequence[str], wait: int, repo: Path | None, form: str) -> None:
     """Deploy main now and wait until it is healthy.
 
     Run it after `git push`. It starts the controller and the pulls of the affected nodes over SSH, as root or
-    with passwordless sudo. Nodes verify the deployment as usual. A node that SSH cannot reach is named and
-    left to its timer. Ctrl-C stops only the wait.
+    with passwordless sudo. Nodes verify the deployment as usual. If SSH cannot reach a node, sync reports it
+    and continues with the others. Ctrl-C stops only the wait.
 
     Pass the NAME of a node, module or assignment to ignore problems elsewhere. Other nodes still apply main
     on their timers.

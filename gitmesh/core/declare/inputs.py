@@ -2,6 +2,9 @@
 
 Every field of a resolution is an input of every node, unless this module assigns its rows to nodes or hides
 it from the builders. Rows are hashed whole. A new field can therefore cost time, but cannot be overlooked.
+
+If a builder starts to read another node's data, link the two nodes in `digest_inputs` and add an edit to
+`tests/core/random_edits.py`.
 """
 
 from __future__ import annotations
@@ -74,7 +77,7 @@ def _reachable(start: Set[str], links: Iterable[tuple[str, str]]) -> set[str]:
 
 
 def select_nodes(resolution: Resolution, nodes: Collection[str]) -> Resolution:
-    """Return the builders' input for `nodes` from `affected_nodes`. Providers have no other consumers."""
+    """Restrict the resolution to `nodes` from `affected_nodes`, omitting consumers on other nodes."""
     mesh, record = resolution.mesh, resolution.record
     assignments = {id_: each for id_, each in mesh.assignments.items() if each.node in nodes}
     selected = replace(

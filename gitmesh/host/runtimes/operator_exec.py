@@ -38,7 +38,7 @@ class DatabaseLogin(Struct, frozen=True):
 
 
 def run_in_container(container: str, command: Sequence[str], user: str | None, *, terminal: bool) -> int:
-    """Run `command`, or else a shell, on this process's streams. Raises `NotRunningError`."""
+    """Run `command` (default: a shell) on this process's streams. Raises `NotRunningError`."""
     with enter_container(container):
         return _podman_exec(container, command or _SHELL, user, terminal)
 

@@ -35,10 +35,21 @@ _POLICY = (
     "form-action 'none'"
 )
 _FILTERS = (
-    collapse_remarks, describe_cause, describe_losses, diagram_boxes, fold_causes, format_size, in_utc,
-    join_with_and, pluralize, suggested_commands, plan.heading, plan.outline,
-    what_if.move_steps, what_if.replace_steps,
-)  # fmt: skip
+    collapse_remarks,
+    describe_cause,
+    describe_losses,
+    diagram_boxes,
+    fold_causes,
+    format_size,
+    in_utc,
+    join_with_and,
+    pluralize,
+    suggested_commands,
+    plan.heading,
+    plan.outline,
+    what_if.move_steps,
+    what_if.replace_steps,
+)
 
 
 def marker_for(path: str) -> bytes:
