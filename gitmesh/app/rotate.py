@@ -83,6 +83,10 @@ def _select_secrets(
 ) -> list[str]:
     """Return `names` and the rotatable logins at `all_of`. Raise UsageError if unknown or empty."""
     rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
+    by_module: dict[str, list[str]] = {}
+    for id_ in sorted(secrets):
+        by_module.setdefault(id_.replace(f"@{node_of(id_)}", "", 1), []).append(id_)
+    names = [id_ for name in names for id_ in by_module.get(name, [name])]
     for name in names:
         if own := [each for each in rotating if each.startswith(f"{name}.") and name not in secrets]:
             raise UsageError(f"specify one of this assignment's secrets: {', '.join(own)}")

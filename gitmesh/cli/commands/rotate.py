@@ -41,7 +41,7 @@ def rotate(
     """Replace secrets with newly generated values.
 
     Writes a request to rotations.d/ for each SECRET, such as gitea@athens.database. Commit and deploy it like
-    any other change.
+    any other change. Omit the node, as in gitea.database, to rotate the secret on all nodes.
 
     To avoid an outage, the provider creates a second login and removes the old one only after every consumer
     has signed in with the new one. `gitmesh status` shows what the rotation is waiting for. If a rotation is

@@ -104,6 +104,15 @@ def test_spread_exception_follows_node_rename():
     assert "corinth" in resolved().mesh.nodes
 
 
+def test_rotate_without_a_node_covers_a_spread():
+    edit("mesh.yaml", gitmesh="0.3.0")
+    edit("modules/agent/module.yaml", requires={"key": {"module": "secret"}, "other": {"module": "secret"}})
+    edit("spreads/agent.yaml", module="agent", every=True)
+    assert gitmesh("rotate", "agent.key").exit_code == 0
+    requested = {each.stem for each in Path("rotations.d").iterdir()}
+    assert requested == {f"agent@{node}.key" for node in resolved().mesh.nodes}
+
+
 FIXED_SECRET = {"key": {"module": "secret", "takes": "never", "max-age": "30d"}}
 
 
