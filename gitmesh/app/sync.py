@@ -72,8 +72,10 @@ def outcome_of(round_: Round) -> Outcome | None:
         if subject_node(each.subject) not in round_.unreachable
     ]
     if waits != conditions:
-        # Rollouts and rotations may never get past a node that is failed, paused or unreachable.
-        waits = [each for each in waits if each.reason not in (Reason.AWAITS_ROLLOUT, Reason.ROTATING)]
+        # Held services and rotations may never get past a node that is failed, paused or unreachable.
+        # A module's rollout is still awaited, because it reports when such a node stops it.
+        held = {each.key for each in waits if each.reason is Reason.AWAITS_ROLLOUT and "@" in each.subject}
+        waits = [each for each in waits if each.reason is not Reason.ROTATING and each.key not in held]
     if waits or round_.awaited:
         return None
     if any(each.severity.needs_attention for each in conditions):

@@ -26,6 +26,7 @@ UNREACHABLE = Condition("sparta", Reason.AWAITS_PULL, "")
         ([ROLLED_BACK, STARTING], set(), None),
         ([ROLLED_BACK, HELD], set(), Outcome.FAILED),
         ([HELD], set(), None),
+        ([PAUSED, UNREACHABLE, Condition("web", Reason.AWAITS_ROLLOUT, "")], set(), None),
         ([PAUSED, HELD], set(), Outcome.INCOMPLETE),
         ([UNREACHABLE, STARTING], set(), None),
         ([UNREACHABLE], set(), Outcome.INCOMPLETE),
