@@ -28,6 +28,7 @@ _VERBS = frozenset(each.value for each in Verb)
 _EXEMPTIONS = {
     Bypass.REVERT: "the change is a revert",
     Bypass.RELOCATED: "the service, its data or its provider moves",
+    Bypass.NEEDED: "consumers need the new provider",
     Bypass.SKIPPED: "`rollout.skip` lists the module",
     Bypass.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
 }
@@ -123,6 +124,9 @@ def _rollout_items(plan: MeshPlan) -> Iterator[OutlineItem]:
     for reason, why in _EXEMPTIONS.items():
         if ids := sorted(id_ for id_, each in plan.rollout.exempt.items() if each is reason):
             yield OutlineItem(f"applied at once, because {why}", (OutlineItem(join_with_and(ids)),))
+    if plan.rollout.spared:
+        title = "not restarted by the revert, because the change was still held"
+        yield OutlineItem(title, (OutlineItem(join_with_and(plan.rollout.spared)),))
     for warning, (problem, fix) in _ROLLOUT_WARNINGS.items():
         if ids := sorted(id_ for id_, each in plan.rollout.warnings.items() if each is warning):
             yield OutlineItem(f"warning: {problem.format(join_with_and(ids))}", (OutlineItem(fix),))

@@ -54,12 +54,14 @@ class RolloutProgress(Struct, frozen=True):
         node, blocker = next(iter(self.blockers.items()))
         stage = next(each for each in self.rollout.stages if node in each.nodes)
         bypass = "pause it to choose another sample" if stage.is_sample else "remove its rollout label"
-        if blocker.reason is Reason.NODE_PAUSED:
-            return [Hint(f"gitmesh node resume {node}", remark=f"or remove the rollout label of {node}")]
-        if blocker.reason is Reason.NODE_SILENT:
-            return [Hint("gitmesh doctor", node, remark=f"if {node} stays down, {bypass}")]
+        # An absent node hides whether the change failed there, and the bypass passes the change on.
+        remark = f"or, only if the change is good, {bypass}"
+        repairs = {
+            Reason.NODE_PAUSED: Hint(f"gitmesh node resume {node}", remark=remark),
+            Reason.NODE_SILENT: Hint("gitmesh doctor", node, remark=remark),
+        }
         return [
-            Hint(f"gitmesh logs {blocker.subject}"),
+            repairs.get(blocker.reason, Hint(f"gitmesh logs {blocker.subject}")),
             Hint(
                 f"git log --oneline -5 -- modules/{self.module} '*/{self.module}.yaml'", remark="find COMMIT"
             ),

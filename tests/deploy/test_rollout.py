@@ -198,6 +198,22 @@ def test_plan_warns_that_a_held_version_loses_a_secret(world):
     assert planned["rollout-warnings"] == {"web@sparta": "secret-removed"}
 
 
+def test_plan_warns_that_a_rename_or_disabling_rollouts_releases_a_held_change(world):
+    def warnings():
+        return json.loads(gitmesh("plan", "--repo", world.mesh, "--format", "json").stdout)[
+            "rollout-warnings"
+        ]
+
+    greet(world, "welcome")
+    blockers(world)
+    mesh = world.mesh / "mesh.yaml"
+    mesh.write_bytes(drop(mesh.read_bytes(), ["rollout"]))
+    assert warnings() == {"web@sparta": "released-early"}
+    git(world.mesh, "checkout", "mesh.yaml")
+    gitmesh("node", "rename", "sparta", "thebes", "--repo", world.mesh)
+    assert warnings() == {"web@thebes": "released-early"}
+
+
 def test_older_formats_keep_the_released_document(tmp_path):
     world = create_fleet(tmp_path, {"c": "canary", "p": "prod"})
     world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
@@ -262,6 +278,8 @@ def test_absent_canary_stops_the_rollout_until_it_loses_its_label(tmp_path):
     blockers(world)
     world.pull("b")
     assert blockers(world) == {"web": {"b": Reason.NODE_PAUSED}}
+    (stopped,) = unfinished_rollouts(world.deploy(), world.now)
+    assert any(each.command.startswith("git revert") for each in stopped.hints)
     world.edit("nodes/b.yaml", ["labels"], [])
     assert blockers(world) == {}
 

@@ -94,8 +94,8 @@ def plan_checkout(
     }:
         after = new.with_files(kept).resolve()[0]
     new_warnings = sort_refusals([each for each in warnings if (each.subject, each.message) not in known])
-    published = None
-    if new.mesh.rollout and old.commit == approved_commit(new.folder, new.mesh.branch):
+    published, has_rollouts = None, old.mesh.rollout or new.mesh.rollout
+    if has_rollouts and old.commit == approved_commit(new.folder, new.mesh.branch):
         from gitmesh.deploy.snapshots import read_fetched  # lazy: only rollouts need the history
 
         published = read_fetched(new.folder, new.mesh.branch)

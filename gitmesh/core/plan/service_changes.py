@@ -89,6 +89,18 @@ def _locations(id_: str, spec: AssignmentSpec, record: Record) -> Iterator[tuple
         yield from ((f"{each}.{name}", port) for name, port in record.of(each).ports.items())
 
 
+def newly_needed_providers(old: Record, new: Record) -> Iterator[str]:
+    """Yield the providers that gain a consumer which may arrive before their own stage.
+
+    A consumer that changes provider moves at once, and one on another node may be in an earlier stage.
+    """
+    for id_, entry in new.assignments.items():
+        for name, provider in entry.providers.items():
+            previous = old.of(id_).providers.get(name)
+            if previous != provider and (previous or node_of(provider) != node_of(id_)):
+                yield provider
+
+
 def find_reverts(changes: Mapping[str, Change], released: Sequence[Snapshot]) -> set[str]:
     """Return the assignments whose change exactly undoes consecutive `released` ones, given oldest first."""
     ids, found = sorted(changes), set[str]()

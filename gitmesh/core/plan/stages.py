@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
+from functools import cache
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,7 +14,14 @@ from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.rollout import ModuleRollout, Stage
-from gitmesh.core.plan.service_changes import Change, Snapshot, change_between, find_reverts, is_relocated
+from gitmesh.core.plan.service_changes import (
+    Change,
+    Snapshot,
+    change_between,
+    find_reverts,
+    is_relocated,
+    newly_needed_providers,
+)
 
 _MAX_SAMPLE_NODES = 3
 
@@ -23,6 +31,7 @@ class Bypass(StrEnum):
 
     REVERT = "revert"
     RELOCATED = "relocated"
+    NEEDED = "needed"
     SKIPPED = "skipped"
     OLD_FORMATS = "old-formats"
 
@@ -48,11 +57,15 @@ class Deployed(Struct, frozen=True):
 
 
 class RolloutPlan(Struct, frozen=True):
-    """The unfinished `rollouts` by module, and the assignments that are `exempt` from the stages."""
+    """The unfinished `rollouts` by module, and the assignments that are `exempt` from the stages.
+
+    The `spared` assignments never received the held change that is being reverted.
+    """
 
     rollouts: dict[str, ModuleRollout] = {}
     exempt: dict[str, Bypass] = {}
     warnings: dict[str, RolloutWarning] = {}
+    spared: tuple[str, ...] = ()
 
     @property
     def held(self) -> list[str]:
@@ -100,7 +113,7 @@ def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[s
 
 def with_warnings(plan: RolloutPlan, deployed: Deployed, new: Snapshot) -> RolloutPlan:
     """Add the warnings, by assignment, that an operator should read before deploying `plan`."""
-    found = {}
+    found, spared = {}, []
     for module in {*deployed.rollouts, *plan.rollouts}:
         if not (released := deployed.releases(module)):
             continue
@@ -112,8 +125,24 @@ def with_warnings(plan: RolloutPlan, deployed: Deployed, new: Snapshot) -> Rollo
             if id_ in held:
                 if released[-1].secrets(id_) - new.secrets(id_):
                     found[id_] = RolloutWarning.SECRET_REMOVED
-            elif plan.exempt.get(id_) is not Bypass.REVERT and released[-1].settings(id_) != new.settings(
-                id_
+            elif released[-1].settings(id_) == new.settings(id_):
+                spared.append(id_)
+            elif plan.exempt.get(id_) is not Bypass.REVERT:
+                found[id_] = RolloutWarning.RELEASED_EARLY
+        # New, renamed and moved assignments were never held, but start with the held settings.
+        untested = {
+            (key, value)
+            for id_ in was_held
+            for key, (_, value) in change_between(
+                released[-1].settings(id_), deployed.current.settings(id_)
+            ).items()
+        }
+        for id_ in new.record().assignments.keys() - held if untested else ():
+            is_new = module_of(id_) == module and deployed.current.spec(id_) is None
+            if (
+                is_new
+                and (own := new.settings(id_))
+                and any(own.get(key) == value for key, value in untested)
             ):
                 found[id_] = RolloutWarning.RELEASED_EARLY
         edits = {
@@ -122,7 +151,7 @@ def with_warnings(plan: RolloutPlan, deployed: Deployed, new: Snapshot) -> Rollo
             if (change := change_between(deployed.current.settings(id_), new.settings(id_)))
         }
         found |= dict.fromkeys(find_reverts(edits, released) if edits else (), RolloutWarning.REVERT_DELAYED)
-    return replace(plan, warnings=found)
+    return replace(plan, warnings=found, spared=tuple(sorted(spared)))
 
 
 def _is_revoked(mesh: Mesh, stage: Stage) -> bool:
@@ -145,13 +174,17 @@ def _classify_changes(
 ) -> tuple[dict[str, Change], dict[str, Bypass]]:
     """Return the changes to stage, relative to the module's last complete release, and the exemptions."""
     released = deployed.releases(module)
+    needed = cache(lambda: set(newly_needed_providers(deployed.current.record(), new.record())))
     changes, exempt = {}, {}
     for id_ in ids:
-        change = change_between(released[-1].settings(id_) if released else {}, new.settings(id_))
+        running = released[-1].settings(id_) if released else {}
+        change = change_between(running, new.settings(id_))
         if not change:
             exempt[id_] = Bypass.REVERT
         elif is_relocated(id_, deployed.current, new):
             exempt[id_] = Bypass.RELOCATED
+        elif not running and id_ in needed():
+            exempt[id_] = Bypass.NEEDED
         elif deployed.current.spec(id_) is None and not has_stages(new.record().formats):
             exempt[id_] = Bypass.OLD_FORMATS
         else:

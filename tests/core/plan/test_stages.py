@@ -121,6 +121,38 @@ def test_warnings_while_a_change_is_held(new, expected):
     assert found.warnings == {f"web@{node}": code for code, nodes in expected.items() for node in nodes}
 
 
+@pytest.mark.parametrize(("on_new_node", "expected"), [("2", {"web@x": "released-early"}), ("1", {})])
+def test_warning_if_a_new_node_starts_the_held_change(on_new_node, expected):
+    old, held = version("1", x=None), version("2", x=None, rolling=True)
+    found = plan(old, held, version("2", x=on_new_node), ongoing=plan(old, held).rollouts["web"])
+    assert found.warnings == expected
+
+
+def test_revert_spares_the_held_nodes():
+    begun = plan("1", "2")
+    found = plan("1", version("2", rolling=True), "1", ongoing=begun.rollouts["web"])
+    assert list(found.spared) == begun.held
+
+
+@pytest.mark.parametrize(
+    ("running", "consumer", "previous", "is_held"),
+    [
+        ("", "app@y", {"db": "db@a"}, False),
+        ("", "app@a", {}, False),
+        ("", "app@y", {}, True),
+        ("1", "app@a", {"db": "db@a"}, True),
+    ],
+)
+def test_new_provider_is_not_held_behind_its_consumer(running, consumer, previous, is_held):
+    def using(values, providers):
+        record = replace(
+            version(values).record(), assignments={consumer: AssignmentRecord("app", {}, providers)}
+        )
+        return replace(version(values), record=lambda: record)
+
+    assert ("web@y" in plan(using(running, previous), using("2", {"db": "web@y"})).held) == is_held
+
+
 def test_ten_thousand_assignments_round_trip_within_the_size_limit():
     rollouts = {}
     for module in range(30):
