@@ -1,10 +1,17 @@
-"""The text of `status` and `check` stays short in a large mesh."""
+"""The text of `status`, `check` and `plan` stays short in a large mesh."""
 
 import pytest
+from msgspec.structs import replace
 
+from benchmarks.synthetic import mesh_files
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import At, Code, Refusal
-from gitmesh.report import terminal
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.repo.load.commit import load
+from gitmesh.report import plan, terminal
 from gitmesh.report.overview import Overview, as_json, render
 from gitmesh.report.status import APPLIED, WAITING, MeshStatus, NodeStatus
 
@@ -33,3 +40,14 @@ def test_repeated_refusal_is_counted_and_hides_no_other_code(show, message):
     text = show(found, {}, colour=False)
     assert len(text) < 1500 and Code.CYCLE in text
     assert show(found, {}, colour=False, verbose=True).count(Code.NO_PROVIDER) == 1000
+
+
+def test_plan_summarises_many_nodes_but_lists_every_purge():
+    files = dict(mesh_files(30, assignments=1, modules=1))
+    edited = {path: blob.replace(b".example.org", b".example.net") for path, blob in files.items()}
+    before = resolve(load(files)[0], EMPTY)
+    purges = tuple(Step(Verb.PURGE_DATA, f"old@n{number}.data") for number in range(12))
+    planned = replace(plan_mesh(before, resolve(load(edited)[0], before.record)), kept=purges)
+    short, full = (plan.as_text(planned, "none", verbose=each) for each in (False, True))
+    assert short.count("app0@") < 10 < full.count("app0@")
+    assert all(each.subject in short for each in purges)
