@@ -46,7 +46,7 @@ def sync_mesh(
                     raise expiry_error(status)
             if outcome := outcome_of(round_):
                 if is_deployed(status) and status.commit != last_seen_commit(checkout.folder, MAIN):
-                    # Status takes main for deployed if it cannot inspect it. Raise that error instead.
+                    # Status assumes that main is deployed if it cannot inspect it. Raise that error instead.
                     with fetch_origin_state(checkout.folder):
                         pass
                 return outcome, round_

@@ -22,7 +22,7 @@ _PULL_SECONDS = 240
 
 
 class RolloutProgress(Struct, frozen=True):
-    """A module's rollout. Of the `awaited` nodes, the `blockers` will not prove it without an operator."""
+    """A module's rollout. `blockers` are the `awaited` nodes that are failing, paused or not reporting."""
 
     module: str
     rollout: ModuleRollout

@@ -117,7 +117,7 @@ def find_reverts(changes: Mapping[str, Change], released: Sequence[Snapshot]) ->
 
 
 def _versions_in_effect(id_: str, released: Sequence[Snapshot]) -> list[tuple[int, Settings]]:
-    """Return (first index in `released`, settings) per version. Reverted versions are no revert targets."""
+    """Return (first index in `released`, settings) per version. Versions that were reverted are omitted."""
     versions: list[tuple[int, Settings]] = []
     for index, snapshot in enumerate(released):
         settings = snapshot.settings(id_)
