@@ -31,6 +31,7 @@ _EXEMPTIONS = {
     Bypass.NEEDED: "consumers need the new provider",
     Bypass.SKIPPED: "`rollout.skip` lists the module",
     Bypass.OLD_FORMATS: "staging a new service needs `gitmesh: '0.3.0'` in mesh.yaml",
+    Bypass.REMOVED: "removals are not staged",
 }
 _ROLLOUT_WARNINGS = {
     RolloutWarning.RELEASED_EARLY: (
@@ -124,6 +125,10 @@ def _rollout_items(plan: MeshPlan) -> Iterator[OutlineItem]:
     for reason, why in _EXEMPTIONS.items():
         if ids := sorted(id_ for id_, each in plan.rollout.exempt.items() if each is reason):
             yield OutlineItem(f"applied at once, because {why}", (OutlineItem(join_with_and(ids)),))
+    yield from _section(
+        "applied at once, because node settings and the gitmesh release are not staged",
+        map(OutlineItem, plan.rollout.node_settings),
+    )
     if plan.rollout.spared:
         title = "not restarted by the revert, because the change was still held"
         yield OutlineItem(title, (OutlineItem(join_with_and(plan.rollout.spared)),))
@@ -194,7 +199,7 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
             )
             for each in cause.touches
         )
-        yield OutlineItem(f"{cause.file} {count}", tuple(below))
+        yield OutlineItem(f"{cause.file} {count}" if cause.touches else cause.file, tuple(below))
 
 
 # --- output formats ------------------------------------------------------------------------------------

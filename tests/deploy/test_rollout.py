@@ -12,12 +12,14 @@ from gitmesh.app.keys.controller import unfinished_rollouts
 from gitmesh.core.model.condition import Reason
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.trust.documents import Rollout, RunState
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import add_module, create_fleet, running_processes
-from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval
-from tests.world import World, git
+from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval, renew_root
+from tests.world import DAY, NODES, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -189,6 +191,53 @@ def test_revoking_the_only_canary_releases_nothing(world):
     world.edit("nodes/athens.yaml", ["labels"], [])
     world.edit("nodes/sparta.yaml", ["labels"], ["early"])
     assert blockers(world) == {}
+
+
+@pytest.mark.rule("G16")
+def test_revocation_and_new_root_reach_a_node_that_a_stopped_rollout_holds(tmp_path):
+    def has_stolen_peer():
+        assert blockers(world) == {"web": {"c": Reason.NODE_SILENT}}
+        assert RunState.HELD in [each.way for each in world.pull("p").stands]
+        with RootDir(world.root("p")) as root:
+            return key.encode() in StateStore(root).accepted()["network.json"]
+
+    world = create_fleet(tmp_path, {"c": "canary", "p": "prod", "stolen": "prod"})
+    key = "B" * 42 + "A="
+    world.edit("nodes/stolen.yaml", ["address"], "10.213.0.1")
+    world.edit("nodes/stolen.yaml", ["keys", "wireguard"], key)
+    world.edit("nodes/stolen.yaml", ["wireguard"], {"endpoint": "stolen.example.org:51830"})
+    world.edit("mesh.yaml", ["rollout"], {"first": "canary"})
+    blockers(world)
+    world.pull("p")
+    world.write("values/web.yaml", "mesh: {workers: 3}\n")
+    blockers(world)
+    world.pull("c")
+    world.pass_time(DAY)
+    assert has_stolen_peer()
+    assert gitmesh("node", "revoke", "stolen", "--repo", world.mesh).exit_code == 0
+    renew_root(world)
+    assert not has_stolen_peer()
+    trusted = world.root("p") / "var/lib/gitmesh/trust/root.json"
+    assert trusted.read_bytes() == (world.mesh / "trust/2.root.json").read_bytes()
+
+
+def test_plan_names_changes_that_bypass_the_stages(world):
+    def plan(*options):
+        return gitmesh("plan", "--repo", world.mesh, *options).stdout
+
+    def not_staged():
+        return json.loads(plan("--format=json"))["not-staged"]
+
+    world.edit("mesh.yaml", ["rollout", "healthy"], "5m")
+    assert "  mesh.yaml rollout" in plan().splitlines()
+    (world.mesh / "assignments/athens/web.yaml").unlink()
+    assert not_staged() == {}
+    (world.mesh / "assignments/sparta/web.yaml").unlink()
+    world.edit("mesh.yaml", ["gitmesh"], "0.3.1")
+    world.edit("mesh.yaml", ["mailbox"], f"{world.origin}2")
+    settings = {f"mesh@{node}": "node-settings" for node in NODES}
+    assert not_staged() == {"web@athens": "removed", "web@sparta": "removed", **settings}
+    assert {"  gitmesh", "  mailbox", "  web@athens and web@sparta"} <= set(plan().splitlines())
 
 
 def test_plan_warns_that_a_held_version_loses_a_secret(world):

@@ -40,6 +40,7 @@ from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
 from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages, with_warnings
 from gitmesh.core.plan.transfer_plan import address_steps, transfer_steps
+from gitmesh.core.plan.unstaged import with_unstaged
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.upgrades import upgrade_steps
@@ -135,6 +136,8 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
     served = {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
     deployed = deployed or Deployed(_snapshot(old, before_all))
     snapshot = _snapshot(new, new_nodes, deployed)
+    dropped = tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys()))
+    rollout = with_warnings(plan_stages(new.mesh, deployed, snapshot, nodes, 0), deployed, snapshot)
     return MeshPlan(
         nodes=nodes,
         everywhere=(*host_changes(_hosts(before_all), _hosts(new_nodes)), *_remote_steps(old.mesh, new)),
@@ -158,10 +161,10 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         ),
         causes=shared_changes(old, new),
         moved=moved,
-        dropped=tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys())),
+        dropped=dropped,
         tentative=tuple(_new_allocations(record, new.record)),
         values=tuple(changed_values(old, new, changed | served)),
-        rollout=with_warnings(plan_stages(new.mesh, deployed, snapshot, nodes, 0), deployed, snapshot),
+        rollout=with_unstaged(rollout, old.mesh, new.mesh, nodes, dropped),
         renamed=renamed,
     )
 

@@ -34,6 +34,8 @@ class Bypass(StrEnum):
     NEEDED = "needed"
     SKIPPED = "skipped"
     OLD_FORMATS = "old-formats"
+    REMOVED = "removed"
+    NODE_SETTINGS = "node-settings"
 
 
 class RolloutWarning(StrEnum):
@@ -59,13 +61,15 @@ class Deployed(Struct, frozen=True):
 class RolloutPlan(Struct, frozen=True):
     """The unfinished `rollouts` by module, and the assignments that are `exempt` from the stages.
 
-    The `spared` assignments never received the held change that is being reverted.
+    The `spared` assignments never received the held change that is being reverted. `node_settings` names
+    the changes of the exempt `mesh@NODE` entries.
     """
 
     rollouts: dict[str, ModuleRollout] = {}
     exempt: dict[str, Bypass] = {}
     warnings: dict[str, RolloutWarning] = {}
     spared: tuple[str, ...] = ()
+    node_settings: tuple[str, ...] = ()
 
     @property
     def held(self) -> list[str]:
