@@ -277,6 +277,10 @@ def _ambiguous_provider_refusal(
     mesh_wide = Fix(
         "choose a provider for the whole mesh", f"gitmesh choose {requirement.contract} {first[0]}"
     )
+    by_label = (
+        Fix(f"choose a provider for nodes labelled `{label}`", f"{mesh_wide.command} --label {label}")
+        for label in sorted(mesh.nodes[consumer.node].labels)
+    )
     return Refusal(
         Code.AMBIGUOUS_PROVIDER,
         f"{consumer.id}.{requirement.name}",
@@ -284,7 +288,7 @@ def _ambiguous_provider_refusal(
         consumer.at,
         f"no pin for `{requirement.name}`",
         related=(RelatedPlace(requirement.at, "required here"),),
-        answers=(*pins, mesh_wide),
+        answers=(*pins, mesh_wide, *by_label),
     )
 
 

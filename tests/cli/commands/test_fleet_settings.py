@@ -148,3 +148,12 @@ def test_json_files_stay_json(indent):
     assert node.read_text() == before
     run("set", "agent@athens", "env.TZ", "UTC")
     assert json.loads(assignment.read_text()) == {"values": {"env.A": "b", "env.TZ": "UTC"}}
+
+
+def test_ambiguous_provider_suggests_a_working_choice_by_label():
+    edit("nodes/athens.yaml", labels=["eu"])
+    edit("assignments/delphi/postgres.yaml")
+    (refusal,) = open_mesh(Path.cwd()).resolve()[1]
+    (command,) = (each.command for each in refusal.answers if each.command.endswith("--label eu"))
+    run(*command.split()[1:])
+    resolved()
