@@ -179,8 +179,10 @@ class _CommitLoader:
         )
         if "catalogue.yaml" not in self.broken:
             self.refusals += check_pins(self.files, pins)
-        self.refusals += check_rotations(rotations, assignments, modules, nodes)
-        self.refusals += check_reveals(reveals, assignments, modules)
+        # The assignments of a refused node or spread are unknown, so their secrets would appear to be gone.
+        if not any(each.startswith(("nodes/", "spreads/")) for each in self.broken):
+            self.refusals += check_rotations(rotations, assignments, modules, nodes)
+            self.refusals += check_reveals(reveals, assignments, modules)
         handed, refused = read_handed(self.paths.handed, self.files)
         self.refusals += refused
         refused = check_roots(self.files, settings.get("id", ""), self.cache)
