@@ -43,7 +43,12 @@ def troubled(settled: World, tmp_path_factory: pytest.TempPathFactory) -> World:
     crash = Condition(
         "gitea@athens", Reason.CONTAINER_ENDED, "exited", Severity.FAILED, world.now, lines=lines
     )
-    backup = BackupStatus(points=(Point(generation=1, time=world.now, id="1a2b3c4d"),))
+    backup = BackupStatus(
+        points=(
+            Point(generation=1, time=world.now - DAY, id="0a0b0c0d"),
+            Point(generation=1, time=world.now, id="1a2b3c4d"),
+        )
+    )
     report = replace(
         unverified_document(Report, world.files(ref)["report.json"]),
         conditions=(crash,),

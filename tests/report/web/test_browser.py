@@ -134,3 +134,13 @@ def test_open_page_reports_failures_and_keeps_the_search(browser: Browser, serve
     server.shutdown()
     server.server_close()
     browser.wait_until_visible("#disconnected")
+
+
+def test_colours_follow_the_preferred_scheme(browser: Browser, server: OverviewServer) -> None:
+    browser.call("get", server.url)
+    for scheme, dark, light in (("dark", "backgroundColor", "color"), ("light", "color", "backgroundColor")):
+        media = {"features": [{"name": "prefers-color-scheme", "value": scheme}]}
+        browser.call("execute_cdp_cmd", "Emulation.setEmulatedMedia", media)
+        channels = "getComputedStyle(document.body).{}.match(/[0-9]+/g).map(Number)"
+        assert max(browser.evaluate(channels.format(dark))) < 64
+        assert min(browser.evaluate(channels.format(light))) > 192

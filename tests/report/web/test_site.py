@@ -160,3 +160,12 @@ def test_failed_refresh_is_shown_until_the_next_success(
     server.refresh(partial(snapshot_of, world))
     assert b'id="refresh-failed"' not in get(server)[1]
     assert "code.example.org" in section((server.folder / "deploys/4.html").read_bytes(), "plan")
+
+
+def test_list_shows_a_crash_and_the_newest_backup(troubled: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("time.time", lambda: troubled.now + 600)
+    listed = validated_json("list", gitmesh("list", "--repo", troubled.mesh, "--format=json"))["services"]
+    assert {each["id"]: each["last-backup"] for each in listed if each["last-backup"]} == {
+        "gitea@athens": troubled.now
+    }
+    assert "10 min" in gitmesh("list", "gitea", "--state=failed", "--repo", troubled.mesh).stdout
