@@ -23,11 +23,11 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.mesh import Keys
 from gitmesh.repo.git.objects import read_file, read_ref, set_refs, write_commit
 from gitmesh.trust.document_bytes import sign_document, unverified_document
-from gitmesh.trust.documents import FRESH_REF, ApplyReport, Confirm, Report, node_ref
+from gitmesh.trust.documents import FRESH_REF, ApplyReport, Confirm, Confirms, Report, node_ref
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.keys import SealingKey, SigningKey, raw_sealing_key
 from gitmesh.trust.root import open_root
-from gitmesh.trust.seal import seal_confirms
+from gitmesh.trust.seal import CONFIRMS_FILE, confirms_files
 from gitmesh.trust.vault_index import INDEX, VaultIndex
 
 HUB = "n0"
@@ -173,9 +173,8 @@ class HubMesh:
                     for secret, each in unverified_document(VaultIndex, index).secrets.items()
                     if each.by
                 }
-                blob = seal_confirms(
-                    logins, root.mesh, now, node=node, epoch=1, seq=seq, key=key, vault=vault
-                )
+                header = Confirms(mesh=root.mesh, issued=now, node=node, epoch=1, seq=seq, ct="")
+                blob = confirms_files(logins, header, key, vault, split=False)[CONFIRMS_FILE]
                 self._publish("confirms", node, blob)
 
     def postgres(self) -> PostgresServer:

@@ -32,7 +32,7 @@ from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
 from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
-from gitmesh.trust.seal import seal_confirms
+from tests.trust.confirms import seal_confirms
 
 NOW = 1_800_000_000
 """The initial Unix time of a world."""

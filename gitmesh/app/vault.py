@@ -32,7 +32,7 @@ from gitmesh.vault.approved_secrets import all_roots, roots_of, store_location, 
 from gitmesh.vault.backup import RECOVERED, RecoveryResult, last_backup_of, open_backup, recover
 from gitmesh.vault.keys import VaultPublicKeys, ensure_vault_keys
 from gitmesh.vault.mailbox import BACKUP
-from gitmesh.vault.run import KEYS
+from gitmesh.vault.paths import KEYS
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.state import VaultState
 from gitmesh.vault.status import SecretStatus, secret_statuses

@@ -89,22 +89,6 @@ class OpenedConfirms(Struct, frozen=True):
     confirms: Mapping[str, Confirm]
 
 
-def seal_confirms(
-    confirms: Mapping[str, Confirm],
-    mesh: str,
-    issued: int,
-    *,
-    node: str,
-    epoch: int,
-    seq: int,
-    key: SigningKey,
-    vault: bytes,
-) -> bytes:
-    """Return a node's confirmations, sealed to the vault's raw X25519 key and signed with `key`."""
-    empty = Confirms(mesh=mesh, issued=issued, node=node, epoch=epoch, seq=seq, ct="")
-    return confirms_files(confirms, empty, key, vault, split=False)[CONFIRMS_FILE]
-
-
 def confirms_files(
     confirms: Mapping[str, Confirm], header: Confirms, key: SigningKey, vault: bytes, *, split: bool
 ) -> dict[str, bytes]:

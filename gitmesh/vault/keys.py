@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.trust.keys import AgeKey, Key, SealingKey, SigningKey, read_key, write_key
-from gitmesh.vault.run import KEYS
+from gitmesh.vault.paths import KEYS
 
 
 class VaultPublicKeys(Struct, frozen=True):

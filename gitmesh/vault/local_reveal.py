@@ -9,7 +9,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import reader_version
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.approved_secrets import store_location
-from gitmesh.vault.run import KEYS
+from gitmesh.vault.paths import KEYS
 from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import Store
 

@@ -50,6 +50,7 @@ from gitmesh.vault.idle import (
 )
 from gitmesh.vault.incoming import IncomingConfirms, fetch_confirms
 from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
+from gitmesh.vault.paths import KEYS
 from gitmesh.vault.reveal import prepare_reveals
 from gitmesh.vault.seal_for_nodes import Sealer, load_sealed
 from gitmesh.vault.secret_renames import follow_secret_renames
@@ -59,7 +60,6 @@ from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
 from gitmesh.vault.store_update import StoreUpdate
 
-KEYS = "etc/gitmesh/vault"
 _RECOVERY_HINT = "see docs/how-to/recover-vault.md"
 _OVERTAKEN = "a newer deploy was published during this pull; the vault will process it in the next pull"
 

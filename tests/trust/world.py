@@ -44,6 +44,7 @@ from gitmesh.trust.root import TrustedRoot, genesis_root, open_root
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.vault_index import IndexSecret, VaultIndex
 from gitmesh.trust.verify import Bundle, OwnKeys, VerifiedBundle, verify
+from tests.trust.confirms import seal_confirms
 from tests.trust.roots import merge_roles, sign_root
 
 DAY = 86400
@@ -285,7 +286,7 @@ def confirms(signer: SigningKey | None = None, node: str = "athens", epoch: int 
     """Return a node's sealed confirmations for the vault."""
     confirmed = {PASSWORD: Confirm("a", 1, authenticated=True)}
     key = signer or SIGN[node]
-    return seal.seal_confirms(
+    return seal_confirms(
         confirmed, MESH, NOW, node=node, epoch=epoch, seq=seq, key=key, vault=VAULT_SEAL.public
     )
 

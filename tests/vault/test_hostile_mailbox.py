@@ -11,9 +11,9 @@ import pytest
 from gitmesh.repo.git.transport import RepoError, ResourceLimits
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.keys import raw_sealing_key
-from gitmesh.trust.seal import seal_confirms
 from gitmesh.vault import mailbox
 from tests.repo.git.test_objects import raw_commit, raw_tree
+from tests.trust.confirms import seal_confirms
 from tests.vault.helpers import (
     OWN,
     SUPERUSER,

@@ -13,9 +13,10 @@ from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers import backends
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.keys import raw_sealing_key
-from gitmesh.trust.seal import seal_confirms, seal_issued
+from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
 from tests.host.fake_adapter import FakeIssuer, FakeServer
+from tests.trust.confirms import seal_confirms
 from tests.vault.helpers import sealed_files, sealed_secret_ids, store_files, stored_values, unseal, versions
 from tests.world import DAY, World, encoded_forms, git_object_bytes
 

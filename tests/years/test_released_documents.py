@@ -30,6 +30,7 @@ from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.vault import sops, store
 from gitmesh.vault.state import VaultState
+from tests.trust.confirms import seal_confirms
 from tests.years.released import RELEASES, unpack
 
 HOME = "var/lib/gitmesh"
@@ -93,7 +94,7 @@ def reencode_envelope(world, blob):
         of = read_slice(world.deployed()[f"nodes/{payload['node']}/slice.json"])
         header = {each: payload[each] for each in ("mesh", "issued", "node", "epoch", "seq")}
         opened = seal.open_confirms(blob, of, payload["mesh"], key)
-        anew = seal.seal_confirms(opened.confirms, **header, key=signer, vault=key.public)
+        anew = seal_confirms(opened.confirms, **header, key=signer, vault=key.public)
     else:
         return sign_document(from_payload(SIGNED[envelope["payloadType"]], payload), [signer])
     written = json.loads(b64decode(json.loads(anew)["payload"]))

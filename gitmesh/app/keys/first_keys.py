@@ -45,7 +45,7 @@ from gitmesh.trust.sshsig import SshKey
 from gitmesh.trust.succession import PENDING_ROOT_PATH, PendingRoot, propose, with_signature
 from gitmesh.vault.approved_secrets import store_location
 from gitmesh.vault.backup import has_recovered_store
-from gitmesh.vault.run import KEYS
+from gitmesh.vault.paths import KEYS
 from gitmesh.vault.store import STATE
 
 ROOT_FILE = "trust/1.root.json"

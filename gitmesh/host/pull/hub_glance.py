@@ -28,12 +28,12 @@ from gitmesh.trust.keys import InvalidKeyError, SealingKey, raw_sealing_key, rea
 from gitmesh.trust.seal import open_issued, seal_issued
 from gitmesh.vault.idle import last_idle_run
 from gitmesh.vault.mailbox import Mailbox
+from gitmesh.vault.paths import KEYS
 
 _REPEATABLE = (
     *(Reason.AWAITS_BACKEND, Reason.BACKEND_DOWN, Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT),
     *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE),
 )
-_VAULT_KEY = "etc/gitmesh/vault/seal"
 
 
 class WatchedServer(Struct, frozen=True):
@@ -117,4 +117,4 @@ def _is_vault_idle(node: Installation, deploy: str, now: int) -> bool:
         return False
     also = [WHOLE_REF] if node.mailbox == node.origin else []
     mailbox = Mailbox.connect(node.root / CACHE, node.mailbox, node.access(), also)
-    return idle.is_current(node.root, mailbox, read_key(node.root / _VAULT_KEY, SealingKey), now)
+    return idle.is_current(node.root, mailbox, read_key(node.root / KEYS / "seal", SealingKey), now)

@@ -22,7 +22,7 @@ from gitmesh.trust.keys import InvalidKeyError, SigningKey, read_key
 from gitmesh.vault import mesh_archive
 from gitmesh.vault.approved_secrets import store_location
 from gitmesh.vault.backup import last_backup_of
-from gitmesh.vault.run import KEYS
+from gitmesh.vault.paths import KEYS
 from gitmesh.vault.store import Store
 
 _SAVED = f"{BACKUPS}/mesh.saved"
