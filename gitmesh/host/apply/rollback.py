@@ -117,6 +117,7 @@ def apply_or_roll_back(
     histories |= {id_: _restart_health_watch(histories[id_], now) for id_ in paused.keys() & histories.keys()}
     halted = [each for id_, each in newest.assignments.items() if id_ in paused]
     newest = _exclude_paused(newest, paused)
+    histories |= _promote_outgoing_versions(newest, state.applied().assignments, histories, bundle)
     outcomes: dict[str, ApplyResult] = {}
     failed: set[str] | None = None
     while failed is None or failed:
@@ -239,6 +240,25 @@ def _suspend_health_watch(history: RunHistory, now: int) -> RunHistory:
     """Return the history with a watch whose timeout and restart count begin only at the next sample."""
     since = history.stands.since if history.stands.state is AssignmentHealth.STARTING else now
     return replace(history, stands=HealthWatch("", AssignmentHealth.STARTING, since))
+
+
+def _promote_outgoing_versions(
+    newest: FilledDeclaration,
+    applied: Mapping[str, AppliedAssignment],
+    histories: Mapping[str, RunHistory],
+    bundle: str,
+) -> dict[str, RunHistory]:
+    """Return updated histories in which each healthy version that `newest` replaces is the rollback target.
+
+    The version need not be stable yet: an older target would also undo a change that was reported healthy.
+    """
+    found = {}
+    for id_ in newest.assignments.keys() & applied.keys() & histories.keys():
+        was, watch = applied[id_], histories[id_].stands
+        is_replaced = was.bundle not in ("", bundle) and was.digest != newest.assignments[id_].digest
+        if is_replaced and watch.state is AssignmentHealth.WORKS and watch.digest == was.digest:
+            found[id_] = replace(histories[id_], worked=was.bundle)
+    return found
 
 
 def forget_failures(state: StateStore, now: int) -> None:

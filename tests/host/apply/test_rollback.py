@@ -236,6 +236,19 @@ def test_briefly_healthy_version_is_not_a_rollback_target(node: RollbackNode) ->
 
 
 @pytest.mark.rule("E4")
+@pytest.mark.parametrize("changes", [{}, {"image": "docker.io/app:2@sha256:9"}])
+def test_rollback_keeps_a_healthy_change_made_just_before(
+    node: RollbackNode, changes: dict[str, object]
+) -> None:
+    good, bad = (with_container(each, "app@athens", "web", **changes) for each in (SECOND, THIRD))
+    mark_unhealthy(node, bad)
+    node.settle(1, FIRST, 0)
+    node.settle(2, good, 100)
+    node.settle(3, bad, 110)
+    assert node.settle(3, bad, 170).failing[0].rolled_back and node.bundle() == "2-x"
+
+
+@pytest.mark.rule("E4")
 def test_recovered_assignment_is_healthy_again(node: RollbackNode) -> None:
     mark_unhealthy(node, FIRST)
     for now in (0, 60):
