@@ -79,11 +79,15 @@ def redact_lines(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, 
     known = _encodings_longest_first(secrets)
     plain = (_mask_all(_COLOUR.sub("", line), known) for line in lines)
     return tuple(
-        _RANDOM.sub(MASK, _URL_PASSWORD.sub(MASK, _LABELLED_SECRET.sub(rf"\1{MASK}", each)))[
-            :_MAX_LINE_LENGTH
-        ]
+        _shorten_line(_RANDOM.sub(MASK, _URL_PASSWORD.sub(MASK, _LABELLED_SECRET.sub(rf"\1{MASK}", each))))
         for each in plain
     )
+
+
+def _shorten_line(line: str) -> str:
+    """Omit the middle of a long line, because a chain of errors ends with its cause."""
+    half = _MAX_LINE_LENGTH // 2
+    return line if len(line) <= _MAX_LINE_LENGTH else f"{line[: half - 5]} ... {line[-half:]}"
 
 
 def _bundle_secrets(bundle: OpenedBundle) -> Iterator[Secret]:

@@ -201,6 +201,11 @@ def test_log_lines_are_redacted(line: str, said: str | None) -> None:
     assert redact_lines([line], [Secret("tiny/pw"), Secret("first half\nsecond half")]) == (said or line,)
 
 
+def test_long_log_line_keeps_the_cause_at_its_end() -> None:
+    (line,) = redact_lines([f"runc: {'cannot start: ' * 30}tiny/pw: no memory.max"], [Secret("tiny/pw")])
+    assert len(line) == 200 and line.startswith("runc: ") and line.endswith("********: no memory.max")
+
+
 def test_message_is_redacted_and_log_lines_can_be_disabled(tmp_path) -> None:
     value = SecretValue("a", 1, Secret("a-secret-of-some-length"))
     taken = SimpleNamespace(values=Values({"a@b.c": value}), applying={})
