@@ -98,6 +98,7 @@ _OVERDUE_EXPLANATIONS = {
     Reason.AWAITS_DEPLOY: "the controller has not run, has failed, or is holding the deploy back",
 }
 _AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
+_QUOTES_LAST_LINE = (Reason.CONTAINER_ENDED, Reason.STARTING)
 _BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
 _MAX_NOTES = 20
 """The limit for a whole mesh. The status of a single node shows all its notes."""
@@ -202,7 +203,7 @@ def describe_cause(cause: Cause, separator: str = "; ") -> str:
     """
     condition = cause.condition
     text = f"{condition.subject} {condition.message}"
-    if condition.reason is Reason.CONTAINER_ENDED and condition.lines:
+    if condition.reason in _QUOTES_LAST_LINE and condition.lines:
         text += f": {condition.lines[-1]}"
     if condition.severity is Severity.OVERDUE and condition.reason in _OVERDUE_EXPLANATIONS:
         text += f", for longer than usual: {_OVERDUE_EXPLANATIONS[condition.reason]}"
@@ -267,7 +268,7 @@ def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[
     if cause.alike:
         others = list(map(subject_node, cause.alike))
         yield f"{_INDENT}the same on {pluralize(len(others), 'more node')}: {join_with_and(others)}"
-    if len(condition.lines) > (condition.reason is Reason.CONTAINER_ENDED):
+    if len(condition.lines) > (condition.reason in _QUOTES_LAST_LINE):
         yield from (f"{_INDENT}| {line}" for line in condition.lines)
     since = [f"since {short_time(condition.since, status.now)}"] if condition.since else []
     page = [f"gitmesh explain {condition.reason}"] if condition.severity.needs_attention else []

@@ -84,6 +84,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """The reason for each assignment that an operator paused or stopped on this node."""
     replaced: frozenset[str] = frozenset()
     """Assignments whose working version was replaced by an unhealthy one, with no rollback pending."""
+    revertible: frozenset[str] = frozenset()
+    """Unhealthy assignments that will be rolled back unless they recover."""
     remarks: tuple[str, ...] = ()
     obstacles: tuple[Condition, ...] = ()
 
@@ -179,6 +181,7 @@ def apply_or_roll_back(
             if unhealthy.get(id_) and each.worked not in ("", chosen.bundles.get(id_, bundle))
             if id_ not in revertible
         ),
+        revertible=frozenset(revertible),
         remarks=(*_manual_rollback_remarks(chosen, earlier, histories, unhealthy, bundle), *remarks),
         obstacles=tuple(obstacles),
     )

@@ -94,10 +94,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     # A failed init job is a better explanation for containers that do not start.
     covered = {(each.condition.subject, each.condition.reason) for each in jobs}
     for id_, samples in summary.unhealthy.items():
-        found = (
-            _health_condition(id_, each, summary.starting.get(id_, 0), timed_out=id_ in timed_out)
-            for each in samples
-        )
+        found = (_health_condition(id_, each, summary, timed_out=id_ in timed_out) for each in samples)
         yield from (PullFinding(each) for each in found if (id_, each.reason) not in covered)
     yield from jobs
     for id_, why in summary.paused.items():
@@ -137,15 +134,17 @@ def _failed_job_findings(
             yield PullFinding(Condition(id_, Reason.JOB_FAILED, message, lines=lines), error)
 
 
-def _health_condition(id_: str, sample: HealthSample, since: int, *, timed_out: bool) -> Condition:
-    """Return an unhealthy container's condition: a wait `since` that time, a failure if `timed_out`."""
-    health = sample.health
+def _health_condition(id_: str, sample: HealthSample, summary: ApplySummary, *, timed_out: bool) -> Condition:
+    """Return an unhealthy container's condition: a wait, or a failure if `timed_out`."""
+    health, since = sample.health, summary.starting.get(id_, 0)
     reason = Reason.UNHEALTHY if timed_out and health.reason is Reason.STARTING else health.reason
     prefix = "" if sample.container == module_of(id_) else f"({sample.container}) "
     why = health.why or "its health check has not passed"
     message = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
         reason, f"{_phrase_for_reason(reason)}: {why}"
     )
+    if reason is Reason.CONTAINER_ENDED and id_ in summary.revertible:
+        reason = Reason.STARTING  # the rollback ends this wait, which can outlast a crash's grace period
     severity = Severity.FAILED if timed_out and reason not in IN_PROGRESS_REASONS else Severity.WAITING
     return Condition(id_, reason, f"{prefix}{message}", severity, since, lines=health.lines)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Reason, Severity
+from gitmesh.core.model.condition import Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, JobSpec
 from gitmesh.core.model.health import AssignmentHealth, Health, HealthSample, HealthState, awaits_sibling
 from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back, forget_failures
@@ -410,6 +410,17 @@ def test_crash_loop_is_rolled_back_before_its_timeout(node: RollbackNode) -> Non
     assert not node.settle(2, SECOND, 111).failing, "the first restart preceded the change"
     node.runtime.restarts = (105, 110, 115)
     assert node.settle(2, SECOND, 116).failing[0].rolled_back and node.bundle() == "1-x"
+
+
+@pytest.mark.parametrize(("rollback", "severity"), [("always", Severity.WAITING), ("never", Severity.FAILED)])
+def test_slow_crash_loop_is_a_wait_while_its_rollback_is_pending(
+    node: RollbackNode, rollback: str, severity: Severity
+) -> None:
+    crashing = with_container(SECOND, "app@athens", "web", plain={"rollback": rollback})
+    deploy_crashing(node, crashing)
+    node.runtime.restarts = (120, 140)
+    (found,) = apply_conditions(crashing, node.settle(2, crashing, 150))
+    assert escalate_overdue(found.condition, 150).severity is severity
 
 
 def test_crash_loop_keeps_the_rollback_exceptions(node: RollbackNode) -> None:
