@@ -18,11 +18,17 @@ class _StopsAtCommand(click.Command):
     """A command that leaves options such as the `-u` in `exec gitea ps -u git` to the program it runs."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Insert an omitted `--` before the second positional argument."""
-        options = (each for each in self.params if isinstance(each, click.Option))
+        """Insert an omitted `--` before the second positional argument or a database client's option."""
+        options = [each for each in self.get_params(ctx) if isinstance(each, click.Option)]
+        own = {name for each in options for name in each.opts}
         with_value = {name for each in options if not each.is_flag for name in each.opts}
         pairs = enumerate(pairwise(["", *takewhile(lambda each: each != "--", args)]))
-        words = [at for at, (before, each) in pairs if not each.startswith("-") and before not in with_value]
+        words = [
+            at
+            for at, (before, each) in pairs
+            if not each.startswith("-") or ("--db" in args[:at] and each.partition("=")[0] not in own)
+            if before not in with_value
+        ]
         if len(words) > 1:
             args = [*args[: words[1]], "--", *args[words[1] :]]
         return super().parse_args(ctx, args)

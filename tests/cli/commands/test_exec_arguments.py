@@ -13,6 +13,7 @@ from gitmesh.cli.commands.exec import exec_
         ("-u root gitea --container web ls -l", "ls -l", "root"),
         ("gitea --user=root git log -- file", "git log -- file", "root"),
         ("gitea --db -- -c SELECT", "-c SELECT", None),
+        ("gitea --db -At -c SELECT", "-At -c SELECT", None),
         ("--user=root -- gitea ls -l", "ls -l", "root"),
         ("gitea --user root", "", "root"),
     ],
