@@ -28,7 +28,7 @@ def _complete_state(_context: click.Context, _parameter: click.Parameter, prefix
     metavar="STATE",
     multiple=True,
     shell_complete=_complete_state,
-    help="List only services in this state, such as healthy, failed, down or waiting. Can be repeated.",
+    help="List only services in this state, such as healthy, failed, rolled-back or down. Can be repeated.",
 )
 @repo_option
 @credentials_option

@@ -226,10 +226,11 @@ def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
     commit(mesh)
     git(tmp_path, "clone", "--bare", "mesh", "origin.git")
     origin, (recipe,) = tmp_path / "origin.git", sections("how-to/deploy-from-ci.md")["Commit the new image"]
-    for number, (tag, code) in enumerate((("missing", 1), ("1.1", 0), ("1.1", 0))):
-        (job := tmp_path / f"job{number}").mkdir()
+    (job := tmp_path / "job").mkdir()
+    for tag, code in (("missing", 1), ("1.1", 0), ("1.1", 0)):
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         variables = os.environ | {"PATH": path, "MESH_URL": str(origin), "IMAGE": f"example/notes:{tag}"}
+        variables["TMPDIR"] = str(job)
         assert subprocess.run(["sh", "-c", recipe], cwd=job, env=variables).returncode == code
     assert git(origin, "rev-list", "--count", "main") == "2"
     assert git(origin, "show", "main:modules/notes/module.yaml").count(f"notes:1.1@{digest}") == 2
