@@ -140,6 +140,7 @@ def test_failed_job_is_reported_until_it_succeeds(machine: Machine) -> None:
     look = ContainerSpec(machine.bench.image, command=("test", "-e", "/tmp/backup"))
     jobs = {"backup": JobSpec("every 1s", "in", "other", look)}
     other = replace(calm.assignments["other@athens"], jobs=jobs)
+    machine.until("works", calm)  # a container that is still starting would time out when the clock jumps
     machine.now = 20_000
     found = machine.until(
         "jobs", replace(calm, assignments={**calm.assignments, "other@athens": other}), "backup"
