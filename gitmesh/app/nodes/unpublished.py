@@ -205,7 +205,9 @@ def _main_conditions(
         return conditions(Reason.MAIN_REFUSED, f"cannot be approved: {refused.message}: {refused.command}")
     if main.head is not None and main.head.approval.seq > head.approval.seq:
         # A deployment arrived between two fetches, so the nodes' health refers to the older `head`.
-        return [Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead} and was deployed a moment ago", since=now)]
+        return [
+            Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead}; its deploy has just been published", since=now)
+        ]
     published = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED_PATHS}
     files = build_deploy_files(resolution, main.tree.files)
     if not (agenda.all if agenda else published != {**files, **main.roots}):

@@ -103,7 +103,7 @@ def test_concurrent_deploy_is_reported_as_waiting(world: World, monkeypatch) -> 
 
     change(world, monkeypatch)
     monkeypatch.setattr(mesh_status, "check_unpublished", after_a_deploy)
-    assert causes(world) == [("waiting", "main is 1 commit ahead and was deployed a moment ago")]
+    assert causes(world) == [("waiting", "main is 1 commit ahead; its deploy has just been published")]
 
 
 def test_concurrent_deploy_does_not_hide_an_invalid_main(world: World, monkeypatch) -> None:
