@@ -11,9 +11,15 @@ from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from benchmarks.hub import measure_hub
 from benchmarks.hub_mesh import HUB, HubMesh, replace_in
-from benchmarks.measure import Figure, environment_of, measure_alternating, measure_once
+from benchmarks.measure import (
+    BenchmarkError,
+    Figure,
+    environment_of,
+    measure,
+    measure_alternating,
+    measure_once,
+)
 from benchmarks.synthetic import PAGES
 
 Projects = Mapping[str, Path]
@@ -56,10 +62,34 @@ def deploy(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[
 
 
 def hub(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
-    """Measure the hub's idle pulls and `status`. The versions run one after the other."""
-    found = {name: measure_hub(each, nodes, folder / each.name, runs) for name, each in projects.items()}
-    for label in next(iter(found.values())):
-        yield label, {name: figures[label] for name, figures in found.items()}
+    """Measure the hub's idle pull while its servers are down."""
+
+    def scenario(mesh: HubMesh) -> Iterator[Figure]:
+        mesh.create(nodes)
+        mesh.pull(HUB)
+        mesh.simulate_others()
+        mesh.settle_hub()
+        yield _measure_idle_pull(mesh, nodes, runs)
+
+    return _run_in_turn(scenario, projects, folder, "hub pull, servers down")
+
+
+def servers(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
+    """Measure the hub's idle pull and `status` with every consumer provisioned in PostgreSQL and Caddy."""
+
+    def scenario(mesh: HubMesh) -> Iterator[Figure]:
+        mesh.create(nodes, databases=1)  # ten per node would take 72 GiB at 1,000 nodes
+        mesh.pull(HUB)
+        with mesh.postgres(), mesh.caddy():
+            mesh.settle_hub()
+            mesh.simulate_others()
+            if waiting := mesh.settle_hub()["waiting"]:
+                raise BenchmarkError(f"{len(waiting)} consumers are not provisioned, such as {waiting[0]}")
+            yield _measure_idle_pull(mesh, nodes, runs)
+        environment = environment_of(mesh.project, mesh.folder / "cache")
+        yield measure([*_GITMESH, "status"], mesh.mesh, runs, environment=environment)
+
+    return _run_in_turn(scenario, projects, folder, "hub pull, servers up", "status")
 
 
 def overview(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
@@ -75,8 +105,34 @@ def overview(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterato
 
 
 OPERATIONS: dict[str, Callable[[Projects, int, Path, int], Iterator[Row]]] = {
-    each.__name__: each for each in (check, deploy, hub, overview)
+    each.__name__: each for each in (check, deploy, hub, servers, overview)
 }
+
+
+def _run_in_turn(
+    scenario: Callable[[HubMesh], Iterator[Figure]], projects: Projects, folder: Path, *labels: str
+) -> Iterator[Row]:
+    """Run `scenario` for one version after the other, because their servers use the same ports."""
+    rows: dict[str, dict[str, Figure | str]] = {label: {} for label in labels}
+    for name, project in projects.items():
+        try:
+            for label, figure in zip(labels, scenario(HubMesh(project, folder / project.name)), strict=True):
+                rows[label][name] = figure
+        except BenchmarkError as error:  # older versions fail in large meshes
+            for row in rows.values():
+                row.setdefault(name, str(error))
+    yield from rows.items()
+
+
+def _measure_idle_pull(mesh: HubMesh, nodes: int, runs: int) -> Figure:
+    """Before each pull, one node in sixty resends its documents, as happens every minute in a real mesh."""
+    return measure(
+        [*_GITMESH, "pull", "--root", str(mesh.root(HUB))],
+        mesh.folder,
+        runs,
+        before=lambda: mesh.simulate_others(round(nodes / 60)),
+        environment=environment_of(mesh.project),
+    )
 
 
 def _deployed_meshes(projects: Projects, nodes: int, folder: Path) -> dict[str, HubMesh]:
