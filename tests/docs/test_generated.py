@@ -21,7 +21,9 @@ def test_page_is_up_to_date(name: str) -> None:
 
 def test_every_command_and_subcommand_has_a_section() -> None:
     page = render("cli.md")
-    for name, command in click.Context(cli).to_info_dict()["command"]["commands"].items():
+    for name, command in (
+        click.Context(cli, **cli.context_settings).to_info_dict()["command"]["commands"].items()
+    ):
         for path in [name, *(f"{name} {each}" for each in command.get("commands", ()))]:
             assert f"\n### gitmesh {path}\n" in page
 

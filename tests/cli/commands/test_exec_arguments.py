@@ -19,5 +19,5 @@ from gitmesh.cli.commands.exec import exec_
     ],
 )
 def test_options_after_the_command_belong_to_it(line, command, user):
-    parsed = exec_.make_context("exec", line.split()).params
+    parsed = exec_.make_context("exec", line.split(), help_option_names=["-h", "--help"]).params
     assert (parsed["name"], " ".join(parsed["command"]), parsed["user"]) == ("gitea", command, user)
