@@ -79,7 +79,7 @@ class _ContractParser:
 
     def _parse_field(self, name: str, entry: Mapping[str, Json]) -> Field:
         schema = {key: each for key, each in entry.items() if key not in _NOT_SCHEMA}
-        self._check_schema(("fields", name), schema)
+        self._check_schema(("fields", name), {key: each for key, each in schema.items() if key != "lines"})
         hashed = entry.get("hashed")
         return Field(
             schema=schema,

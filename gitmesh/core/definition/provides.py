@@ -276,7 +276,13 @@ def _fields_without_source(provision: Provision, contract: Contract) -> list[str
         supplied = set() if shared else {credential.login}
         supplied |= {credential.secret} if credential.by == "vault" else set()
     with_source = {*provision.serves, *provision.answers, *supplied}
+    with_source |= {name for name, field in contract.fields.items() if _has_usable_default(field)}
     return [name for name in _servable_fields(contract) if name not in with_source]
+
+
+def _has_usable_default(field: Field) -> bool:
+    schema = field.schema
+    return "default" in schema and not field.secret and check_value(schema, schema["default"]) is None
 
 
 def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:

@@ -173,6 +173,8 @@ class FieldReader(Struct, frozen=True):
             return TextWithHoles((SecretHole(_secret_id(binding)),))
         if contract.credential is not None and name == contract.credential.login:
             return TextWithHoles((LoginHole(_secret_id(binding)),))
+        if "default" in declared.schema and provision is not None and name not in provision.answers:
+            return declared.schema["default"]
         return TextWithHoles((AnswerHole(provider.id, _secret_id(binding), name),))
 
     def _derived_field(self, binding: Binding, pattern: tuple[str | FieldName, ...]) -> FillableText:

@@ -1,0 +1,4 @@
+contract: prometheus-api
+about: The read-only query API of a Prometheus server, on the private network.
+fields:
+  url: {type: string, format: uri}
