@@ -22,6 +22,8 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.rollout and mesh.rollout.labels[1:] and not can_read(draft.formats, V0_3):
         at = At("mesh.yaml", ("rollout", "then"))
         yield release_needed("mesh.yaml", "the mesh uses `rollout.then`", at, mesh.gitmesh, V0_3)
+    if not can_read(draft.formats, V0_3):
+        yield from _refuse_workdirs(draft)
     if can_read(draft.formats, V0_2):
         return
     if node := next((each for each in mesh.nodes.values() if each.wireguard), None):
@@ -48,3 +50,12 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
             elif "after" in job.spec.plain:
                 message = f"the job `{name}` starts after a container"
                 yield release_needed(f"{module}.jobs.{name}", message, job.at.child("after"), mesh.gitmesh)
+
+
+def _refuse_workdirs(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse `workdir`, which older nodes would silently ignore."""
+    for module in sorted({each.module for each in draft.demand.assignments}):
+        for each in draft.mesh.modules[module].runs:
+            if "workdir" in each.plain:
+                subject, message = f"{module}.{each.name}", f"`{each.name}` sets `workdir`"
+                yield release_needed(subject, message, each.place("workdir"), draft.mesh.gitmesh, V0_3)

@@ -156,6 +156,8 @@ def _passthrough_options(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]
         yield "cpus", str(limits["cpus"])
     if "nofile" in limits:
         yield "ulimit", f"nofile={limits['nofile']}:{limits['nofile']}"
+    if "workdir" in plain:
+        yield "workdir", plain["workdir"]
     if plain.get("tty"):
         yield from (("tty", "true"), ("interactive", "true"))
     if "shm" in plain:

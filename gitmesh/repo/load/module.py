@@ -37,6 +37,7 @@ _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age")
 _PLAIN = (
     "after",
+    "workdir",
     "tty",
     "shm",
     "tmpfs",

@@ -28,6 +28,7 @@ COMPOSE: Mapping[str, str] = {
     "stop_signal": "write `stop: {signal: SIGINT}`",
     "ulimits": "write `limits: {nofile: 65536}`",
     "volumes": "add `data: {host: directory}` under `requires`, and set `mounts: {/path: data}`",
+    "working_dir": "write `workdir: /path`",
 }
 """Hints by Compose key."""
 
