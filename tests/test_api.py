@@ -14,9 +14,9 @@ from click.testing import CliRunner
 
 from gitmesh import api
 from gitmesh.api import ChangeRefusedError, GitmeshError, InvalidArgumentError, SaveConflictError, Workspace
-from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.repo.yaml.document import read
+from tests.template import TEMPLATE
 from tests.world import DAY, World, git
 
 PAGE = (Path(__file__).parents[1] / "docs/reference/python-api.md").read_text()
@@ -26,7 +26,7 @@ GITEA = "assignments/athens/gitea.yaml"
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
-    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     git(folder, "init", "-q", "-b", "main")
     git(folder, "add", "-A")
     git(folder, "commit", "-qm", "Start")

@@ -14,11 +14,11 @@ import pytest
 
 from tests.print_resolution import resolved_bytes
 from tests.real import PROJECT, require
+from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.integration
 
 NOBODY = 65534
-TEMPLATE = PROJECT / "mesh-repo-template"
 
 ENVIRONMENTS: dict[str, dict[str, str]] = {
     "another hash seed and time zone": {"PYTHONHASHSEED": "1", "TZ": "Asia/Kathmandu"},

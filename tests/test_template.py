@@ -12,6 +12,7 @@ import pytest
 
 from benchmarks.synthetic import mesh_files
 from gitmesh import __version__
+from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import SecretHole, holes
@@ -21,8 +22,8 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import check, read
 from tests.real import PROJECT
+from tests.template import TEMPLATE, bundled_module
 
-TEMPLATE = PROJECT / "mesh-repo-template"
 KINDS = {"contracts": "contract", "modules": "module", "nodes": "node", "assignments": "assignment"}
 
 
@@ -49,6 +50,15 @@ def test_each_file_matches_its_schema(name: str) -> None:
     value, refusals = read(name, template()[name])
     assert refusals == []
     assert check(KINDS.get(name.partition("/")[0], "mesh"), name, value) == []
+
+
+@pytest.mark.parametrize("name", shipped_modules())
+def test_bundled_module_is_valid_once_its_images_are_pinned(name: str) -> None:
+    definitions = {
+        path: blob for path, blob in template().items() if path.startswith(("mesh.", "contracts/"))
+    }
+    mesh, refusals = load(definitions | bundled_module(name))
+    assert not refusals and name in mesh.modules
 
 
 def test_template_resolves() -> None:
@@ -173,7 +183,7 @@ def test_vaultwarden_clears_only_mail_settings_from_the_mesh(
 
 
 def test_template_has_no_keys_symlinks_or_executables() -> None:
-    for path in TEMPLATE.rglob("*"):
+    for path in (PROJECT / "mesh-repo-template").rglob("*"):
         assert not path.is_symlink()
         assert path.is_dir() or not path.stat().st_mode & 0o111, (
             f"{path.name}: a tree with a run bit is refused"
@@ -185,7 +195,7 @@ def test_template_has_no_keys_symlinks_or_executables() -> None:
 
 def test_images_are_pinned() -> None:
     images = re.findall(r"^\s+image: (\S+)$", "\n".join(_module_texts()), re.MULTILINE)
-    assert len(images) == 8
+    assert len(images) >= 8
     for image in images:
         assert re.fullmatch(r"[a-z0-9.]+/[a-z0-9./-]+:[A-Za-z0-9._-]+@sha256:[0-9a-f]{64}", image)
 

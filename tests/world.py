@@ -17,7 +17,6 @@ from urllib.parse import quote
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install_node_identity, run_genesis, write_node_keys
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.host.node.installation import Installation, read_installation
@@ -32,6 +31,7 @@ from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
 from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
+from tests.template import TEMPLATE
 from tests.trust.confirms import seal_confirms
 
 NOW = 1_800_000_000
@@ -63,7 +63,7 @@ class World:
     def begin(cls, folder: Path, now: int = NOW, enrolled: tuple[str, ...] = NODES) -> World:
         """Create a mesh, run genesis, enrol the given nodes and push, without deploying."""
         world = cls(folder, now)
-        shutil.copytree(asset("mesh-repo-template"), world.mesh)
+        shutil.copytree(TEMPLATE, world.mesh)
         git(folder, "init", "-q", "--bare", "-b", "main", "origin.git")
         shutil.rmtree(world.mesh / "assignments")
         for name, text in ASSIGNMENTS.items():

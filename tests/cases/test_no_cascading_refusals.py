@@ -11,10 +11,10 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from tests.cases.mutations import mistakes
 from tests.cases.test_cases import HERE, mesh_files
-from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 BASE = mesh_files(HERE / "resolved" / "the-base")
-TEMPLATE = dict(open_tree(PROJECT / "mesh-repo-template").files)
+TEMPLATE_FILES = dict(open_tree(TEMPLATE).files)
 SAMPLE_INTERVAL = 30
 """Sampling interval for template mutations, which each resolve nine modules on three nodes."""
 
@@ -34,7 +34,7 @@ def cascading_mistakes(files: dict[str, bytes], file: str, every: int = 1) -> di
     return found
 
 
-@pytest.mark.parametrize("files", [BASE, TEMPLATE], ids=["base", "template"])
+@pytest.mark.parametrize("files", [BASE, TEMPLATE_FILES], ids=["base", "template"])
 def test_base_and_template_resolve(files: dict[str, bytes]) -> None:
     assert refused(files) == ()
 
@@ -52,9 +52,9 @@ def test_base_mutation_causes_at_most_one_refusal(file: str) -> None:
 
 
 @pytest.mark.rule("B10")
-@pytest.mark.parametrize("file", [each for each in TEMPLATE if each.endswith(".yaml")])
+@pytest.mark.parametrize("file", [each for each in TEMPLATE_FILES if each.endswith(".yaml")])
 def test_template_mutation_causes_at_most_one_refusal(file: str) -> None:
-    assert cascading_mistakes(TEMPLATE, file, SAMPLE_INTERVAL) == {}
+    assert cascading_mistakes(TEMPLATE_FILES, file, SAMPLE_INTERVAL) == {}
 
 
 @pytest.mark.rule("B10")

@@ -22,6 +22,7 @@ from gitmesh.repo.yaml.document import read
 from tests.cases.test_explain_examples import blocks, write_page_mesh
 from tests.cli.small_mesh import commit, git
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "linted.json").read_text()))
 IMAGE = f"registry.example.org/app:1@sha256:{'0' * 64}"
@@ -257,7 +258,7 @@ def test_explain_example_fails_lint_with_only_its_code(code: Code, tmp_path: Pat
 
 
 def test_the_template_is_clean() -> None:
-    assert run(PROJECT / "mesh-repo-template").output.endswith("\nclean\n")
+    assert run(TEMPLATE).output.endswith("\nclean\n")
 
 
 def test_the_example_mesh_is_clean(example_mesh: Path) -> None:
@@ -282,7 +283,7 @@ def test_lint_finds_mesh_from_subdirectory(tmp_path: Path, monkeypatch) -> None:
 
 @pytest.mark.parametrize("server", ["postgres", "mariadb"])
 def test_mismatched_database_name_warns(tmp_path: Path, server: str) -> None:
-    folder = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     assert "serves a different name" not in run(folder).output
     file = folder / f"modules/{server}/module.yaml"
     file.write_text(file.read_text().replace("database: '${consumer:as}'", "database: '${consumer:as}_db'"))
@@ -303,7 +304,7 @@ def test_imported_names_only_warn_but_added_names_are_refused(tmp_path: Path) ->
 
 
 def test_node_may_be_named_like_a_word_in_a_bundled_module(tmp_path: Path) -> None:
-    folder = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     assert not lint(open_tree(folder).files).refusals
     write_files(folder, {"nodes/test.yaml": "address: 10.7.0.99\n"})
     assert lint(open_tree(folder).files).refusals

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from tests.catalogue.test_vendor import SCHEMA, change, refused, run, vendor
 from tests.cli.commands.test_plan import affected_by_file
 from tests.cli.small_mesh import commit, write_mesh
+from tests.template import TEMPLATE
 
 WIKI = f"""\
 module: wiki
@@ -37,7 +37,7 @@ def shop(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def mesh(tmp_path: Path, shop: Path) -> Path:
-    folder = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    folder = Path(shutil.copytree(TEMPLATE, tmp_path / "mesh"))
     vendor(folder, shop)
     return write_mesh(folder, {ASSIGNED: "", OVERRIDE: PATCH, "modules/wiki/motd": "ours"})
 

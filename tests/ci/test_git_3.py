@@ -16,6 +16,7 @@ from gitmesh.repo.git.transport import fetch, init_bare
 from tests.ci.launchers import install_hooks
 from tests.cli.mesh_setup import gitmesh
 from tests.real import PROJECT, require
+from tests.template import TEMPLATE
 from tests.world import World, git
 
 LIKE_3 = """\
@@ -71,7 +72,7 @@ def test_a_push_is_checked_and_a_mesh_deployed_and_pulled(world: World, newer: N
 
 def test_sha256_repository_is_rejected_with_a_conversion_command(tmp_path: Path) -> None:
     clone, own = tmp_path / "a mesh", tmp_path / "own.git"
-    shutil.copytree(PROJECT / "mesh-repo-template", clone)
+    shutil.copytree(TEMPLATE, clone)
     git(clone, "init", "-q", "-b", "main", "--object-format=sha256")
     git(clone, "add", "-A")
     git(clone, "commit", "-qm", "a mesh")

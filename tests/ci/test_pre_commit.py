@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from gitmesh.assets import asset
 from tests.ci.launchers import write_launcher
 from tests.real import PROJECT, require
+from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.system
 
@@ -47,7 +47,7 @@ def begun(tmp_path_factory: pytest.TempPathFactory) -> Path:
     require(PRE_COMMIT.exists(), "pre-commit is not installed; ./dev installs it")
     around = tmp_path_factory.mktemp("begun")
     folder = around / "mesh"
-    shutil.copytree(asset("mesh-repo-template"), folder)
+    shutil.copytree(TEMPLATE, folder)
     with pytest.MonkeyPatch.context() as patch:
         set_up_environment(patch, around)
         git(folder, "init", "-q", "-b", "main")

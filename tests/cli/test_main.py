@@ -19,11 +19,11 @@ from click.testing import CliRunner
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.assets import asset
 from gitmesh.cli import main as frame
 from gitmesh.cli.main import COMMANDS, cli, main
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.repo.git.transport import RepoError
+from tests.template import TEMPLATE
 
 NAMES = [name for commands in COMMANDS.values() for name in commands]
 
@@ -207,7 +207,7 @@ def imported_by(code):
 
 
 def test_a_check_of_the_template_imports_nothing_that_signs(tmp_path) -> None:
-    mesh = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    mesh = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     code = f"from gitmesh.cli.main import cli\ncli(['check', '--repo', '{mesh}'], standalone_mode=False)"
     assert not {"jsonschema", "nacl", "pygit2", "gitmesh.trust.documents"} & imported_by(code)
 

@@ -13,13 +13,13 @@ from unittest.mock import patch
 from click.testing import Result
 
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.assets import asset
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
 from tests.cli.mesh_setup import gitmesh
+from tests.template import TEMPLATE
 
 DIGEST = f"sha256:{'0' * 64}"
 
@@ -34,7 +34,7 @@ class AnyImageRegistry(dict[str, RemoteImage]):
 @cache
 def template_mesh() -> Checkout:
     """Return the bundled template mesh."""
-    return open_mesh(asset("mesh-repo-template"))
+    return open_mesh(TEMPLATE)
 
 
 def draft_compose(folder: Path, text: str, **files: str) -> ModuleDraft:
@@ -89,7 +89,7 @@ def run_import(folder: Path, *options: str) -> Result:
 
     mesh = folder / "mesh"
     if not mesh.exists():
-        shutil.copytree(asset("mesh-repo-template"), mesh)
+        shutil.copytree(TEMPLATE, mesh)
     with patch("gitmesh.app.compose_import.drafting.inspect_images", inspect):
         return gitmesh(
             "import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens", *options

@@ -16,6 +16,7 @@ from tests.cli.commands.test_node_adopt import COMPOSE
 from tests.images.local_registry import serving
 from tests.lab.mesh import code_blocks
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 
 def run_shell(lines: str, folder: Path, **environment: str) -> str:
@@ -64,7 +65,7 @@ def test_local_mesh_guide_works_as_written(tmp_path: Path) -> None:
 def test_adoption_guide_works_as_written(tmp_path: Path) -> None:
     """A fake docker reports a forge, and running.json describes a wiki."""
     adopt, draft, take_over, *_ = code_blocks((PROJECT / "docs/how-to/adopt-containers.md").read_text())
-    mesh = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
+    mesh = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     shutil.rmtree(mesh / "assignments/athens")
     machine = (
         f'docker() {{ case "$*" in "ps -q") echo ids;; "inspect ids") cat "{COMPOSE}";; esac; }}\n'

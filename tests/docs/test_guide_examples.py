@@ -11,9 +11,9 @@ import pytest
 from gitmesh.repo.yaml.document import read
 from tests.cli.mesh_setup import gitmesh
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 from tests.world import World
 
-TEMPLATE = PROJECT / "mesh-repo-template"
 ASSIGNMENT = "assignments/athens/miniflux.yaml"
 """The service that the examples configure, which `world` omits."""
 EXAMPLE = re.compile(r"^```yaml\n# (\S+\.yaml)\n(.*?)^```", re.MULTILINE | re.DOTALL)

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from gitmesh.cli.main import cli
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 README = PROJECT / "README.md"
 
@@ -18,7 +19,7 @@ README = PROJECT / "README.md"
 @pytest.fixture
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Enter a copy of the template whose only application is the README's example."""
-    folder = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     shutil.rmtree(folder / "assignments/athens")
     module, assignment = re.findall(r"(?ms)^```yaml\n(# (\S+)\n.*?)^```", README.read_text())
     for content, name in (module, assignment):

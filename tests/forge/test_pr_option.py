@@ -18,7 +18,7 @@ from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import open_forge
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.forge.mock_forges import TOKEN, MockForge, running_mock
-from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 SET = "set gitea@athens workers 4"
 ASSIGNMENT = "assignments/athens/gitea.yaml"
@@ -141,5 +141,5 @@ def test_a_node_with_a_token_is_proposed_by_accept(clone: Path, monkeypatch: pyt
 def test_a_bad_status_token_does_not_ask_for_the_scopes_of_setup(mock: MockForge) -> None:
     forge = open_forge("github", f"{mock.url}/acme/mesh", "expired")
     with pytest.raises(ForgeError) as refused:
-        edit_status_token(open_mesh(PROJECT / "mesh-repo-template"), forge)
+        edit_status_token(open_mesh(TEMPLATE), forge)
     assert forge.scopes not in refused.value.message

@@ -10,6 +10,7 @@ from nacl.utils import random
 
 from gitmesh import __version__, fsops
 from gitmesh.app.errors import RefusedError
+from gitmesh.app.workspace.shipped import STARTER_MODULES
 from gitmesh.assets import asset
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal, sort_refusals
@@ -19,7 +20,7 @@ from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.render import render
 from gitmesh.trust.people import new_people_files
 
-_TEMPLATE_FOLDERS = ("contracts", "modules", ".vscode")
+_TEMPLATE_FOLDERS = ("contracts", ".vscode", *(f"modules/{name}" for name in STARTER_MODULES))
 _TEMPLATE_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
 
 

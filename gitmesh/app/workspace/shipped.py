@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,6 +12,20 @@ from gitmesh.assets import asset
 if TYPE_CHECKING:
     from gitmesh.app.workspace.checkout import Checkout
     from gitmesh.core.model.mesh import Module
+
+STARTER_MODULES = (
+    *("gitmesh-controller", "gitmesh-git", "gitmesh-vault", "caddy", "mariadb", "postgres", "redis"),
+    *("gitea", "miniflux", "umami", "vaultwarden"),
+)
+"""The modules that scripts expect after `gitmesh init`. Their images have digests, so they work offline."""
+
+
+def copy_example_mesh(target: Path) -> None:
+    """Copy the template with only the starter modules, which makes it a valid mesh."""
+    template = asset("mesh-repo-template")
+    shutil.copytree(template, target, ignore=shutil.ignore_patterns("modules"))
+    for name in STARTER_MODULES:
+        shutil.copytree(template / "modules" / name, target / "modules" / name)
 
 
 def shipped_modules() -> list[str]:

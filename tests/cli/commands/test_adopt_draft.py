@@ -7,12 +7,12 @@ import shutil
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 from tests.cli.commands.test_node_adopt import PASSWORD, adopt, written_assignments
 from tests.cli.mesh_setup import file_contents
 from tests.images.local_registry import serving
+from tests.template import TEMPLATE
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("E6", "G13")]
 MATCH = ("--match", "wiki-app-1=wiki", "--match", "wiki-db-1=wiki")
@@ -72,7 +72,7 @@ def registry(tmp_path_factory):
 
 @pytest.fixture
 def mesh(tmp_path, registry):
-    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     shutil.rmtree(folder / "assignments/athens")
     file = folder / "mesh.yaml"
     file.write_bytes(put(file.read_bytes(), ["registries", "docker.io", "mirror"], registry.address))

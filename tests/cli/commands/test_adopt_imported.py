@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from gitmesh.composefile.read.from_containers import project_from_containers
 from gitmesh.core.adopt.assignment import adopt as adoption
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
@@ -17,6 +16,7 @@ from gitmesh.repo.yaml.edit import drop
 from tests.cli.commands.test_adopt_draft import container
 from tests.cli.commands.test_node_adopt import adopt, written_assignments
 from tests.cli.mesh_setup import gitmesh
+from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.integration
 
@@ -31,7 +31,7 @@ def mesh(tmp_path_factory, monkeypatch):
         return dict.fromkeys(names, RemoteImage(f"sha256:{'0' * 64}", "")), {}
 
     monkeypatch.setattr("gitmesh.app.compose_import.drafting.inspect_images", ask)
-    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     shutil.rmtree(folder / "assignments/athens")
     (tmp_path / "wiki").mkdir()
     return folder

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from gitmesh.assets import asset
 from tests.cli.commands.test_adopt_draft import container
 from tests.cli.commands.test_node_adopt import adopt
+from tests.template import TEMPLATE
 
 MODULE = """\
 module: wiki
@@ -38,7 +38,7 @@ esac; }
     ],
 )
 def test_supplied_key_excludes_path_and_padding(tmp_path, variable, text, running):
-    mesh = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    mesh = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     (mesh / "modules/wiki").mkdir()
     (mesh / "modules/wiki/module.yaml").write_text(
         MODULE.format(digest="0" * 64, variable=variable, text=text)

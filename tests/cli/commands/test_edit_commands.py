@@ -14,7 +14,6 @@ from click.testing import CliRunner, Result
 
 from gitmesh import fsops
 from gitmesh.app.workspace import save_edits as written
-from gitmesh.assets import asset
 from gitmesh.cli.commands import assign, unassign
 from gitmesh.cli.main import cli, main
 from gitmesh.repo.yaml.document import read
@@ -22,6 +21,7 @@ from gitmesh.trust.keys import AgeKey
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
+from tests.template import TEMPLATE
 
 GITEA = "assignments/athens/gitea.yaml"
 
@@ -294,7 +294,7 @@ def test_place_reports_spread_override(mesh: Path) -> None:
 
 @pytest.mark.parametrize("words", ["node accept athens", "assign postgres athens", "move gitea forge"])
 def test_invalid_node_file_blocks_edit(tmp_path: Path, words: str) -> None:
-    mesh = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    mesh = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     (mesh / "nodes/athens.yaml").write_text("address: [\n")
     renamed = (mesh / "modules/gitea/module.yaml").read_text().replace("module: gitea", "module: forge")
     shutil.copytree(mesh / "modules/gitea", mesh / "modules/forge")

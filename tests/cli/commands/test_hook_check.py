@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.assets import asset
+from tests.template import TEMPLATE
 
 
 @pytest.fixture
@@ -24,7 +25,7 @@ def clone(tmp_path: Path) -> Path:
     program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m gitmesh "$@"\n')
     program.chmod(0o755)
     git(bare, "config", "gitmesh.program", str(program))
-    shutil.copytree(asset("mesh-repo-template"), clone)
+    shutil.copytree(TEMPLATE, clone)
     git(clone, "init", "-q", "-b", "main")
     git(clone, "remote", "add", "origin", bare.as_uri())
     return clone

@@ -20,6 +20,7 @@ from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import commit, git, write_mesh
 from tests.images.local_registry import serving
 from tests.recipe_runner import sections
+from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.real
 NOTES = "module: notes\r\ncontainers:\r\n  app:\r\n    image: 'example/notes{}'  # ours\r\n"
@@ -33,7 +34,7 @@ def registry(tmp_path):
 
 @pytest.fixture
 def mesh(registry, tmp_path, monkeypatch):
-    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     mirrors = {host: {"mirror": registry.address} for host in ("docker.io", "ghcr.io")}
     edit(folder / "mesh.yaml", ["registries"], mirrors)
     monkeypatch.chdir(folder)
@@ -147,7 +148,7 @@ def test_lookup_errors_are_reported(mesh, monkeypatch):
 
 
 def test_the_pattern_for_renovate_finds_every_shipped_image():
-    template = asset("mesh-repo-template")
+    template = TEMPLATE
     (manager,) = json.loads((template / ".github/renovate.json").read_text())["customManagers"]
     pattern = manager["matchStrings"][0].replace("(?<", "(?P<")
     found, named = [], []

@@ -18,6 +18,7 @@ from gitmesh.repo.yaml.edit import put
 from tests.cli.commands.test_node_adopt import adopt, modified_inspect_file, written_assignments
 from tests.cli.mesh_setup import gitmesh
 from tests.images.local_registry import serving
+from tests.template import TEMPLATE
 
 COMPOSE = """\
 services:
@@ -47,7 +48,7 @@ def registry(tmp_path_factory):
 @pytest.fixture
 def mesh(tmp_path: Path, registry) -> Path:
     """The template's mesh, whose images come from the test's own registry."""
-    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    folder = shutil.copytree(TEMPLATE, tmp_path / "mesh")
     file = folder / "mesh.yaml"
     file.write_bytes(put(file.read_bytes(), ["registries", "docker.io", "mirror"], registry.address))
     return folder

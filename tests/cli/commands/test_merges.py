@@ -12,11 +12,11 @@ from gitmesh import __version__
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.file_headings import add_assignment_headings
-from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.commands.test_purge import deploy_and_pull, with_notes
 from tests.cli.mesh_setup import gitmesh
+from tests.template import TEMPLATE
 from tests.world import git
 
 pytestmark = pytest.mark.integration
@@ -28,7 +28,7 @@ SET = "set gitea@athens web.name code.example.org"
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
-    folder = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    folder = Path(shutil.copytree(TEMPLATE, tmp_path / "mesh"))
     git(folder, "init", "-q", "-b", "main")
     return folder
 

@@ -20,6 +20,7 @@ from tests.canary import CANARY
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import JSON, validated_json
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 COMPOSE = PROJECT / "tests/cli/adopted" / "docker.json"
 """`docker inspect` output for a Compose project with Gitea, its database and a mail catcher."""
@@ -31,7 +32,7 @@ DB = "/var/lib/docker/volumes/forge_db/_data"
 def mesh(tmp_path: Path) -> Path:
     """The template's mesh, with nothing on athens."""
     folder = tmp_path / "mesh"
-    shutil.copytree(asset("mesh-repo-template"), folder)
+    shutil.copytree(TEMPLATE, folder)
     shutil.rmtree(folder / "assignments/athens")
     return folder
 

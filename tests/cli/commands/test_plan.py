@@ -33,6 +33,7 @@ from gitmesh.report.plan import as_json, as_markdown, as_text, as_tree
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.core.plan.test_mesh_plan import GONE, INITIAL, PLACE, planned, resolved
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 
 GITEA = "modules/gitea/module.yaml"
 GOLDEN = PROJECT / "tests/cli/plan"
@@ -485,7 +486,7 @@ def test_markdown_leads_with_warnings_and_shows_booleans(mesh: Path) -> None:
 
 
 def test_routes_and_moved_databases_are_not_orphaned(tmp_path: Path) -> None:
-    mesh = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    mesh = Path(shutil.copytree(TEMPLATE, tmp_path / "mesh"))
     commit(mesh)
     CliRunner().invoke(cli, ["move", "umami@athens", "sparta", "--repo", str(mesh)])
     (mesh / "assignments/athens/miniflux.yaml").unlink()

@@ -10,11 +10,11 @@ import pytest
 from click.testing import CliRunner
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.repo.load.editor_schemas import FOLDER, SETTINGS
 from gitmesh.repo.yaml.validate import KINDS
 from gitmesh.repo.yaml.validate import schema as schema_of
+from tests.template import TEMPLATE
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -37,7 +37,7 @@ def test_misspelt_kind_suggests_closest() -> None:
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
     """The template, as a mesh repo."""
-    return Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    return Path(shutil.copytree(TEMPLATE, tmp_path / "mesh"))
 
 
 def schema_output(mesh: Path, *arguments: str) -> str:

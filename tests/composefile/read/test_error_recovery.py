@@ -7,10 +7,10 @@ import shutil
 
 import pytest
 
-from gitmesh.assets import asset
 from gitmesh.composefile.common.ledger import Disposition
 from tests.cli.mesh_setup import gitmesh
 from tests.composefile.drafts import draft_compose, ledger_messages, run_import
+from tests.template import TEMPLATE
 
 
 def test_version_1_file_is_imported(folder):
@@ -36,7 +36,7 @@ def test_pasted_code_fence_is_ignored(folder):
     ("keys", "line"), [("image: a: b", 3), ("image: “a/b:1”", 3), ("build: .", 2), ("image: 'a/b:1", 3)]
 )
 def test_nothing_is_written_if_no_service_can_be_imported(folder, keys, line):
-    mesh = shutil.copytree(asset("mesh-repo-template"), folder / "mesh")
+    mesh = shutil.copytree(TEMPLATE, folder / "mesh")
     (folder / "compose.yaml").write_text(f"services:\n  web:\n    {keys}\n")
     command = ("import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens")
     done = gitmesh(*command)

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator, Draft202012Validator
 
-from gitmesh.assets import asset
 from gitmesh.core.contract.json_schema import contract_schema
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.resolve.assignment_schema import (
@@ -24,6 +23,7 @@ from gitmesh.repo.yaml.edit import drop
 from gitmesh.repo.yaml.validate import schema
 from tests.cli.small_mesh import FILES
 from tests.real import shared
+from tests.template import TEMPLATE
 
 DIALECTS = (Draft202012Validator, Draft7Validator)
 """Older YAML language servers support only draft 7."""
@@ -51,7 +51,7 @@ def files_of(folder: Path) -> dict[str, bytes]:
 
 def meshes() -> list[dict[str, bytes]]:
     """Return the files of the template and of the example mesh."""
-    return [files_of(asset("mesh-repo-template")), files_of(shared("example-mesh"))]
+    return [files_of(TEMPLATE), files_of(shared("example-mesh"))]
 
 
 @pytest.mark.rule("B5", "B1")

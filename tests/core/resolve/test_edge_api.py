@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 
 from gitmesh import __version__
-from gitmesh.assets import asset
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
+from tests.template import TEMPLATE
 from tests.world import with_api_at_a_port
 
 CADDY = "modules/caddy/module.yaml"
 
 
 def template(at_port: bool = False, release: str = __version__) -> dict[str, bytes]:
-    folder = asset("mesh-repo-template")
+    folder = TEMPLATE
     files = {str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
     files["mesh.yaml"] = files["mesh.yaml"].replace(__version__.encode(), release.encode())
     if at_port:

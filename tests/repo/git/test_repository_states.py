@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.assets import asset
 from gitmesh.cli.main import cli, main
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.path_grammar import PathFault, PathMeaning, Shape, classify_path
@@ -20,6 +19,7 @@ from gitmesh.repo.git.transport import Update, fetch, init_bare, push, remote_re
 from gitmesh.repo.git.tree import Tree, open_staged, open_tree
 from gitmesh.repo.load.commit import load
 from tests.real import require
+from tests.template import TEMPLATE
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:" + b"0" * 64 + b"\nsize 12345\n"
 UNSAFE = ["--upload-pack=touch sprung", "a b", "a..b", "", "a\nb"]
@@ -33,7 +33,7 @@ def git(folder: Path, *arguments: str) -> str:
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
     folder = tmp_path / "mesh"
-    shutil.copytree(asset("mesh-repo-template"), folder)
+    shutil.copytree(TEMPLATE, folder)
     git(folder, "init", "-q", "-b", "main")
     git(folder, "add", "-A")
     git(folder, "commit", "-q", "-m", "a mesh")

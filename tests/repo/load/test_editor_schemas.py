@@ -10,15 +10,14 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator, Draft202012Validator
 
-from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.load.editor_schemas import FOLDER, SETTINGS, editor_schemas, schema_of_file, with_schemas
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.validate import KINDS
 from tests.core.resolve.test_assignment_schema import files_of, meshes
+from tests.template import TEMPLATE
 
-TEMPLATE = asset("mesh-repo-template")
 DOCUMENTS = sorted(name for name in files_of(TEMPLATE) if name.endswith(".yaml"))
 
 

@@ -25,6 +25,7 @@ from gitmesh.repo.yaml import cache as caching
 from gitmesh.repo.yaml.cache import Cache
 from tests.cases.test_cases import HERE, REFUSED, RESOLVED, mesh_files
 from tests.real import PROJECT
+from tests.template import TEMPLATE
 from tests.test_template import template
 
 CASES = [*(f"refused/{name}" for name in REFUSED), *(f"resolved/{name}" for name in RESOLVED)]
@@ -241,7 +242,7 @@ def check(mesh: Path, home: Path, **environment: str) -> subprocess.CompletedPro
 @pytest.mark.parametrize("spoilt", [False, True])
 def test_check_output_is_identical_without_cache(spoilt: bool, tmp_path: Path) -> None:
     mesh = tmp_path / "mesh"
-    shutil.copytree(PROJECT / "mesh-repo-template", mesh)
+    shutil.copytree(TEMPLATE, mesh)
     if spoilt:
         (mesh / "nodes/athens.yaml").write_text("address: no address\n")
     off = check(mesh, tmp_path, GITMESH_CACHE="off")
@@ -256,7 +257,7 @@ def test_check_output_is_identical_without_cache(spoilt: bool, tmp_path: Path) -
 
 def test_concurrent_runs_leave_valid_cache(tmp_path: Path) -> None:
     mesh = tmp_path / "mesh"
-    shutil.copytree(PROJECT / "mesh-repo-template", mesh)
+    shutil.copytree(TEMPLATE, mesh)
     command = [sys.executable, "-m", "gitmesh", "check", "--repo", str(mesh)]
     own = {**os.environ, "XDG_CACHE_HOME": str(tmp_path), "PYTHONPATH": str(PROJECT)}
     running = [subprocess.Popen(command, env=own, stdout=subprocess.PIPE) for _ in range(4)]

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gitmesh.assets import asset
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put
 from gitmesh.repo.yaml.render import render
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.real import shared
+from tests.template import TEMPLATE
 
 
 def value_of(blob: bytes) -> Any:
@@ -249,7 +249,7 @@ def test_edit_changes_only_requested_value(old: dict[str, Any], keys: list[str],
 
 def documents(mesh: str) -> list[bytes]:
     """Return every YAML file of the template or the example mesh."""
-    folder = asset("mesh-repo-template") if mesh == "template" else shared(mesh)
+    folder = TEMPLATE if mesh == "template" else shared(mesh)
     return [each.read_bytes() for each in sorted(folder.rglob("*.yaml"))]
 
 

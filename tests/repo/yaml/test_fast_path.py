@@ -14,12 +14,12 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
 
-from gitmesh.assets import asset
 from gitmesh.repo.yaml import document, fast_path
 from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.real import PROJECT, shared
 from tests.repo.yaml.helpers import read_slowly, value_of
+from tests.template import TEMPLATE
 
 
 def assert_readers_agree(text: str) -> None:
@@ -156,7 +156,7 @@ def test_the_readers_agree_on_anything(opening: str, pieces: list[str], ending: 
 @lru_cache(maxsize=2)
 def real_documents(folder: str) -> list[str]:
     """Return the YAML documents of a reference folder or the template."""
-    base = asset("mesh-repo-template") if folder == "template" else shared(folder)
+    base = TEMPLATE if folder == "template" else shared(folder)
     return [file.read_text("utf-8") for file in sorted(base.rglob("*.yaml"))]
 
 

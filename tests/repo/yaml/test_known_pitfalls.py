@@ -12,7 +12,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
 
-from gitmesh.assets import asset
 from gitmesh.core.model.refusal import Code, Refusal, Span
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
@@ -20,6 +19,7 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.render import render
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.cli.small_mesh import FILES
+from tests.template import TEMPLATE
 
 
 def refused(text: str) -> list[tuple[Code, tuple[int, int]]]:
@@ -143,7 +143,7 @@ def test_c16_a_tag_is_refused_and_nothing_is_run(tmp_path: Path, tag: str) -> No
 
 
 def test_c65_autocrlf_changes_no_encrypted_file_or_value(tmp_path: Path) -> None:
-    folder = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    folder = Path(shutil.copytree(TEMPLATE, tmp_path / "mesh"))
     sealed = {f"{each}/one.yaml": b"id: ENC[one]\nvalue: ENC[two]\n" for each in ("handed", "trust")}
     for name, blob in sealed.items():
         (folder / name).parent.mkdir(exist_ok=True)

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, MountSpec
 from gitmesh.host.fill.holes import Values
@@ -23,6 +22,7 @@ from tests.host.runtimes.booted.benches import IMAGE, PodmanBench
 from tests.host.runtimes.booted.full_declaration import ADDRESS, box, declaration
 from tests.host.runtimes.booted.image import image_root
 from tests.real import require
+from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.system
 
@@ -46,7 +46,7 @@ containers:
 
 def mesh_on(bench: PodmanBench, folder: Path) -> Path:
     """Create a mesh whose module matches the existing container and whose athens is the bench."""
-    shutil.copytree(asset("mesh-repo-template"), folder)
+    shutil.copytree(TEMPLATE, folder)
     shutil.rmtree(folder / "assignments/athens")
     node = folder / "nodes/athens.yaml"
     address = open_mesh(folder).mesh.nodes["athens"].address

@@ -8,7 +8,6 @@ import tarfile
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.assets import asset
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, DirectorySpec, MountSpec
@@ -17,6 +16,7 @@ from gitmesh.repo.yaml.edit import drop
 from tests.host.runtimes.booted.benches import IMAGE, PodmanBench
 from tests.host.runtimes.booted.full_declaration import box, declaration
 from tests.host.runtimes.booted.image import image_root
+from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.rule("A13")
 CASES = {
@@ -81,7 +81,7 @@ requires: {{data: {{host: directory}}}}
 containers: {{app: {{image: 'a/b:1@sha256:{"0" * 64}', mounts: {{/data: data}}}}}}
 """
     files = {"modules/app/module.yaml": module.encode(), "assignments/athens/app.yaml": b""}
-    opened = open_mesh(asset("mesh-repo-template")).with_files(files)
+    opened = open_mesh(TEMPLATE).with_files(files)
     resolution, refusals = opened.resolve()
     assert refusals == ()
     directory = build_declarations(resolution)["athens"].assignments["app@athens"].directories["data"]
