@@ -75,9 +75,9 @@ class Enclosure:
 
     first: int
 
-    def run(self, *command: str, check: bool = True) -> CommandResult:
+    def run(self, *command: str, check: bool = True, within: float = 120) -> CommandResult:
         """Run a command in the namespaces as root."""
-        return run_in(self.first, ("--mount", "--net", "--pid"), command, check=check)
+        return run_in(self.first, ("--mount", "--net", "--pid"), command, check=check, within=within)
 
     def start(self, *command: str, log: Path) -> subprocess.Popen[bytes]:
         """Start a background command in the namespaces, appending its output to `log`."""

@@ -73,24 +73,7 @@ class Image:
         """
         folder.mkdir()
         self.write_root(folder / "layer")
-        layer = _blob(folder / "layer", "layer.v1.tar")
-        machine = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
-        rootfs = {"type": "layers", "diff_ids": [layer["digest"]]}
-        config = {"os": "linux", "architecture": machine, "config": self._config(), "rootfs": rootfs}
-        (folder / "config").write_text(json.dumps(config))
-        parts = {"config": _blob(folder / "config", "config.v1+json"), "layers": [layer]}
-        manifest = json.dumps({"schemaVersion": 2, "mediaType": f"{_OCI}.manifest.v1+json", **parts})
-        (folder / "manifest.json").write_text(manifest)
-        return f"sha256:{sha256(manifest.encode()).hexdigest()}"
-
-    def _config(self) -> dict[str, Any]:
-        config: dict[str, Any] = {"Env": []}
-        for word, _, value in (each.partition(" ") for each in self.changes):
-            if word == "ENV":
-                config["Env"].append(value)
-            else:
-                config[_SETTINGS[word]] = json.loads(value) if value.startswith("[") else value
-        return config
+        return write_manifest(folder, [store_blob(folder / "layer", "layer.v1.tar")], self.changes)
 
     def write_root(self, tar: Path) -> None:
         """Write the root filesystem as a tar file for `podman import`."""
@@ -141,7 +124,30 @@ class Image:
         )
 
 
-def _blob(file: Path, kind: str) -> dict[str, Any]:
+def write_manifest(folder: Path, layers: Sequence[Mapping[str, Any]], changes: Sequence[str]) -> str:
+    """Write the configuration and manifest for the uncompressed layers in `folder`, and return the digest."""
+    machine = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
+    rootfs = {"type": "layers", "diff_ids": [each["digest"] for each in layers]}
+    config = {"os": "linux", "architecture": machine, "config": parse_changes(changes), "rootfs": rootfs}
+    (folder / "config").write_text(json.dumps(config))
+    parts = {"config": store_blob(folder / "config", "config.v1+json"), "layers": layers}
+    manifest = json.dumps({"schemaVersion": 2, "mediaType": f"{_OCI}.manifest.v1+json", **parts})
+    (folder / "manifest.json").write_text(manifest)
+    return f"sha256:{sha256(manifest.encode()).hexdigest()}"
+
+
+def parse_changes(changes: Sequence[str]) -> dict[str, Any]:
+    """Return the image configuration that these Dockerfile instructions describe."""
+    config, variables = {}, {}
+    for word, _, value in (each.partition(" ") for each in changes):
+        if word == "ENV":
+            variables[value.partition("=")[0]] = value
+        else:
+            config[_SETTINGS[word]] = json.loads(value) if value.startswith("[") else value
+    return {"Env": list(variables.values()), **config}
+
+
+def store_blob(file: Path, kind: str) -> dict[str, Any]:
     """Rename a file to its digest, and return its manifest descriptor."""
     with file.open("rb") as opened:
         digest = file_digest(opened, "sha256").hexdigest()

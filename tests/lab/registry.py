@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Protocol
 
-from tests.lab.image import Image
+from tests.lab.enclosure import Enclosure
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
 from tests.real import require
@@ -21,6 +24,11 @@ _TRUST = f'[[registry]]\nlocation = "{REGISTRY_ADDRESS}"\ninsecure = true\n'
 """Podman configuration that allows this registry without TLS."""
 
 
+class WritableImage(Protocol):
+    def write(self, folder: Path) -> str:
+        """Create `folder` in skopeo's `dir:` format, and return the image's digest."""
+
+
 class Registry:
     """Debian's docker-registry, running in the lab's enclosure."""
 
@@ -34,18 +42,21 @@ class Registry:
         for machine in lab.machines.values():
             machine.write("etc/containers/registries.conf", _TRUST)
 
-    def publish(self, name: str, image: Image) -> str:
+    def publish(self, name: str, image: WritableImage) -> str:
         """Push the image, and return its pinned reference."""
-        files = self._folder / name.replace("/", "-").replace(":", "-")
-        digest = image.write(files)
-        plainly = ("--insecure-policy", "--dest-tls-verify=false", "--preserve-digests")
-        self._around.run(
-            "skopeo", "copy", "--quiet", *plainly, f"dir:{files}", f"docker://{REGISTRY_ADDRESS}/{name}"
-        )
-        shutil.rmtree(files)
-        return f"{REGISTRY_ADDRESS}/{name}@{digest}"
+        return push_image(self._around, self._folder, name, image)
 
-    def publish_all(self, images: dict[str, Image]) -> dict[str, str]:
+    def publish_all(self, images: dict[str, WritableImage]) -> dict[str, str]:
         """Push the images, and return their pinned references by name."""
         with ThreadPoolExecutor(2) as together:
             return dict(zip(images, together.map(self.publish, images.keys(), images.values()), strict=True))
+
+
+def push_image(around: Enclosure, scratch: Path, name: str, image: WritableImage) -> str:
+    """Push the image to the registry that runs in this enclosure, and return its pinned reference."""
+    with TemporaryDirectory(dir=scratch) as folder:
+        digest = image.write(Path(folder, "image"))
+        plainly = ("--insecure-policy", "--dest-tls-verify=false", "--preserve-digests")
+        places = (f"dir:{folder}/image", f"docker://{REGISTRY_ADDRESS}/{name}")
+        around.run("skopeo", "copy", "--quiet", *plainly, *places, within=900)
+    return f"{REGISTRY_ADDRESS}/{name}@{digest}"
