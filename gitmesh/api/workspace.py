@@ -147,13 +147,18 @@ class Workspace:
         grants: Sequence[str] = (),
         fresh: Sequence[str] = (),
         moved: Sequence[str] = (),
+        without: Sequence[str] = (),
+        auto_use: bool | None = None,
     ) -> tuple[str, ...]:
         """Assign a module to a node, or edit the assignment. The keywords match `gitmesh assign`."""
         _check_types(str, module=module, node=node)
         _check_types(Mapping[str, object] | None, values=values)
         _check_types(Mapping[str, str] | None, pins=pins)
         _check_types(Mapping[str, str | int] | None, places=places)
-        _check_types(Sequence[str], uses=uses, seats=seats, grants=grants, fresh=fresh, moved=moved)
+        _check_types(
+            Sequence[str], uses=uses, seats=seats, grants=grants, fresh=fresh, moved=moved, without=without
+        )
+        _check_types(bool | None, auto_use=auto_use)
         with public_errors():
             options = AssignOptions(
                 pins=tuple(f"{name}={provider}" for name, provider in (pins or {}).items()),
@@ -163,6 +168,8 @@ class Workspace:
                 grants=tuple(grants),
                 fresh=tuple(fresh),
                 moved=tuple(moved),
+                without=tuple(without),
+                auto_use=auto_use,
             )
             edit, _ = assign_module(self._editable(), module, node, options, typed_values=values)
             return self._apply(edit)

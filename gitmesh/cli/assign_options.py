@@ -15,6 +15,7 @@ _OPTIONS = (
     ("--set", "values", "KEY=VALUE", "Set a configuration value."),
     ("--place", "places", "REQUIREMENT=PATH|NUMBER", "Set the host path or port number of a requirement."),
     ("--use", "uses", "REQUIREMENT", "Enable an optional requirement."),
+    ("--without", "without", "REQUIREMENT", "Disable an optional requirement, even if it has a provider."),
     ("--hold", "seats", "SEAT", "Give the assignment a seat (a mesh-wide role)."),
     ("--grant", "grants", "GRANT", "Grant a privilege, such as host networking."),
 )
@@ -22,6 +23,11 @@ _OPTIONS = (
 
 def assign_options(command: Command) -> Command:
     """Add the options that `assign` and `add` share, named after the fields of `AssignOptions`."""
+    command = click.option(
+        "--auto-use/--no-auto-use",
+        default=None,
+        help="Use sign-on, mail and metrics whenever the mesh has a provider (the default for `add`).",
+    )(command)
     for option, name, metavar, help_ in reversed(_OPTIONS):
         command = click.option(option, name, multiple=True, metavar=metavar, help=help_)(command)
     return command

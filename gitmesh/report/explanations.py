@@ -10,6 +10,14 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation
 from gitmesh.report.safe import safe
 
+_WHY_UNUSED = {
+    "not-listed": "the assignment does not list it under `uses`, `pins` or `place`",
+    "opted-out": "the assignment lists it under `without`",
+    "not-automatic": "`auto-use` does not cover this contract; list the requirement under `uses`",
+    "no-provider": "the mesh has no provider; `auto-use` enables it when one is added",
+    "cycle": "the assignment would depend on itself",
+}
+
 
 def as_text(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: str) -> str:
     """Render one block per requirement, then the refusals and the record that was used."""
@@ -20,12 +28,14 @@ def as_text(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: st
 
 def _requirement_lines(row: Explanation) -> Iterator[str]:
     yield f"{row.id}: {row.contract}"
-    if not row.used:
-        yield "  not used: the assignment does not list it under `uses`, `pins` or `place`"
+    if row.why_unused:
+        yield f"  not used: {_WHY_UNUSED[row.why_unused]}"
     elif row.by is None:
         yield "  not satisfied"
     else:
         yield f"  satisfied by {row.by} ({row.rule})"
+    if row.automatic:
+        yield "  enabled by `auto-use`; to opt out, list it under `without`"
     if row.recorded is not None:
         yield f"  recorded: {row.recorded}"
     for other, why in row.others.items():
@@ -58,6 +68,8 @@ def _requirement_json(row: Explanation) -> dict[str, Json]:
         "kind": row.kind,
         "contract": row.contract,
         "used": row.used,
+        "automatic": row.automatic,
+        "why_unused": row.why_unused,
         "by": row.by,
         "rule": row.rule,
         "recorded": row.recorded,

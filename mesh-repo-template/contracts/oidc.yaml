@@ -1,6 +1,7 @@
 contract: oidc
 about: An OpenID Connect client for single sign-on, using the authorization code flow.
 tls: true
+automatic: true
 asks:
   # The application's callback URLs, such as ['${web:url}/oauth2/callback'].
   redirects: {type: array, minItems: 1, items: {type: string}}

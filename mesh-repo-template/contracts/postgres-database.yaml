@@ -2,6 +2,8 @@ contract: postgres-database
 about: A PostgreSQL database that its consumer owns.
 asks:
   extensions: {type: array, items: {type: string}, uniqueItems: true, default: []}
+  # Applies only when the database is created. `C` sorts text by bytes.
+  locale:     {enum: [server, C], default: server}
 fields:
   host:     {type: string, format: hostname}
   port:     {type: integer, minimum: 1, maximum: 65535}

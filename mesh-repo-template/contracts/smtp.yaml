@@ -1,5 +1,6 @@
 contract: smtp
 about: An SMTP account for sending mail over implicit TLS.
+automatic: true
 asks:
   # Set this if the consumer trusts the field `certificate`. A provider with a private certificate accepts no others.
   trusts-certificate: {type: boolean, default: false}

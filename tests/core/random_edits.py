@@ -15,6 +15,7 @@ from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from tests.cases.test_cases import HERE, mesh_files
 from tests.core.data.histories import possible_facts
+from tests.core.optional_services import FILES as OPTIONAL_SERVICES
 
 Documents = dict[str, Any]
 """Files by path, as bytes or as JSON values."""
@@ -67,6 +68,8 @@ def initial_mesh(random: Random) -> Documents:
         found["handed/backup-storage.yaml"] = found["handed/relay.yaml"]
     found |= {f"nodes/n{number}.yaml": node_file(number) for number in range(11)}
     found |= {f"assignments/n{number}/app.yaml": app_file(random) for number in range(4, 10)}
+    found |= {path: text.encode() for path, text in OPTIONAL_SERVICES.items()}
+    found["assignments/n8/wiki.yaml"] = {"auto-use": True}
     found["nodes/n4.yaml"]["labels"] = ["canary", "big"]
     return found | {"assignments/n9/mail.yaml": {"uses": []}, "rotations.yaml": {}}
 
@@ -116,6 +119,7 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
         "cut off": lambda: toggle(files["rotations.yaml"], "cut-off", {secret: []}),
         "hand": lambda: substitute("handed/relay.yaml", "sops:", "\nsops:"),
         "read handed": lambda: toggle(files, f"assignments/{name}/mail.yaml", {"uses": []}),
+        "optional provider": lambda: toggle(files, "assignments/n1/post.yaml", {"uses": []}),
         "add node": lambda: files.update({f"nodes/n{number}.yaml": node_file(number)}),
         "remove node": lambda: name == "n4" or remove_node(),
         "rename node": lambda: f"@{name}" in f"{SERVERS}@n4" or rename_node(),
@@ -124,7 +128,7 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
         "git key": lambda: toggle(node.get("keys", {}), "git", GIT_KEY),
         "revoke": lambda: toggle(node, "state", "revoked"),
     }
-    action = random.choice([*edits, "assign", "unassign", "move", "pin", "purge"])
+    action = random.choice([*edits, "assign", "unassign", "move", "pin", "purge", "optional provider"])
     edits[action]()
     return action
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import product
 from typing import NoReturn, Protocol
 
 from msgspec import Struct
@@ -39,13 +40,14 @@ from gitmesh.core.model.mesh import Json, Module
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.bindings import default_place
+from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.report.terminal import render
 
 
 class AssignOptions(Struct, frozen=True):
-    """The repeatable options of `assign` and `add`, as typed on the command line."""
+    """The options of `assign` and `add`, as typed on the command line."""
 
     pins: tuple[str, ...] = ()
     values: tuple[str, ...] = ()
@@ -55,8 +57,12 @@ class AssignOptions(Struct, frozen=True):
     grants: tuple[str, ...] = ()
     fresh: tuple[str, ...] = ()
     moved: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
+    auto_use: bool | None = None
 
     def __post_init__(self) -> None:
+        if both := sorted({*self.uses} & {*self.without}):
+            raise UsageError(f"--use and --without cannot both be used for `{both[0]}`")
         if both := sorted({*self.moved} & {*self.fresh}):
             raise UsageError(f"--moved and --fresh cannot both be used for `{both[0]}`")
 
@@ -108,11 +114,12 @@ def draft_assignment(
         add_assignment_headings(draft, module)
     if options.moved and id_ not in checkout.mesh.assignments:
         _check_not_elsewhere(checkout, module.name, node, options.moved)
+    uses = list(options.uses)
+    if options.auto_use and id_ not in checkout.mesh.assignments:
+        uses += (each for each in _initial_storage(checkout, module, id_) if each not in options.without)
     if is_new and not options.fresh:
-        _reclaim_orphans(draft, module, node, options.uses)
-    for use in options.uses:
-        _check_optional(module, use)
-        draft.add("uses", use)
+        _reclaim_orphans(draft, module, node, uses)
+    _put_uses(draft, module, uses, options)
     for seat in options.seats:
         check_seat(checkout.mesh, module, seat)
         draft.add("holds", seat)
@@ -166,6 +173,36 @@ def assignable_module(checkout: Checkout, module: str) -> Module:
         )
         raise CommandError(f"module `{module}` is invalid:\n\n{report.rstrip()}", "gitmesh check")
     return require_module(checkout.mesh, module)
+
+
+def _initial_storage(checkout: Checkout, module: Module, id_: str) -> list[str]:
+    """Return the optional storage for a new assignment: what it used before, or else what the mesh offers.
+
+    The choice is written to the file once, because switching later would leave data behind.
+    """
+    mesh = checkout.mesh
+    storage = [
+        each
+        for each in module.requires.values()
+        if each.optional and each.contract in mesh.contracts and mesh.contracts[each.contract].keeps_content
+    ]
+    if earlier := {*orphans_of(checkout.record.orphans, id_), *checkout.record.of(id_).providers}:
+        return [each.name for each in storage if each.name in earlier]
+    return [each.name for each in storage if candidates_of(mesh, each).able]
+
+
+def _put_uses(draft: AssignmentDraft, module: Module, uses: Sequence[str], options: AssignOptions) -> None:
+    """Enable and disable optional requirements, removing the entries that would contradict the choice."""
+    if options.auto_use is not None:
+        draft.put(["auto-use"], options.auto_use)
+    for names, key, opposite in ((uses, "uses", "without"), (options.without, "without", "uses")):
+        for name in names:
+            _check_optional(module, name)
+            draft.add(key, name)
+            draft.remove(opposite, name)
+    for section, name in product(("pins", "place"), options.without):
+        if draft.has_entry(section, name):
+            draft.drop([section, name])
 
 
 def _put_values(

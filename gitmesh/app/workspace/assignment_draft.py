@@ -48,7 +48,7 @@ class AssignmentDraft(Struct):
             for name, each in value.items():
                 if name not in added or self._former_keys([key, name]):
                     self.put([key, name], each)
-        elif key in ("uses", "holds", "grants"):
+        elif key in ("uses", "without", "holds", "grants"):
             for each in value:
                 self.add(key, each)
         else:
@@ -105,6 +105,15 @@ class AssignmentDraft(Struct):
         """Add `item` to the list at `key` unless it is already listed."""
         self._edit([key], lambda blob: add(blob, key, item))
 
+    def remove(self, key: str, item: str) -> None:
+        """Remove `item` from the list at `key` if it is listed."""
+        document, _ = read(self.path, self.blob)
+        items = document.get(key) if isinstance(document, dict) else None
+        if items == [item]:
+            self.drop([key])
+        elif isinstance(items, list) and item in items:
+            self.put([key], [each for each in items if each != item])
+
     def drop_used_confirmations(self, id_: str, requirement: str) -> None:
         """Remove a requirement's deployed `moved` and `fresh` entries, because its data is moving again."""
         recorded, assignment = self.checkout.record.of(id_), self.checkout.mesh.assignments[id_]
@@ -129,6 +138,8 @@ def _copyable_settings(assignment: Assignment) -> dict[str, Json]:
     settings: dict[str, Json] = {
         "pins": dict(assignment.pins),
         "uses": list(assignment.uses),
+        "auto-use": assignment.auto_use,
+        "without": list(assignment.without),
         "values": dict(assignment.values),
         "place": dict(assignment.place),
         "grants": list(assignment.grants),
@@ -151,12 +162,16 @@ def pin_current_providers(draft: AssignmentDraft, id_: str) -> None:
     """Pin each requirement to its current provider (B4).
 
     Requirements decided by a seat or by `choose` stay unpinned, so that they follow that shared setting.
+    So do automatic ones, which a pin would make mandatory.
     """
     resolution, _ = draft.after().resolve()
     pins = {
         name: binding.by
         for (consumer, name), binding in resolution.bindings.items()
-        if consumer == id_ and is_pinnable(binding.requirement) and not follows_choose(binding.rule)
+        if consumer == id_
+        and is_pinnable(binding.requirement)
+        and not follows_choose(binding.rule)
+        and name not in binding.consumer.automatic
     }
     if pins:
         draft.put_each("pins", pins)

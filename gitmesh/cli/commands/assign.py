@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -36,7 +37,7 @@ from gitmesh.cli.pr_option import pr_option
 @pr_option
 @repo_option
 @format_option
-def assign(module: str, node: str, repo: Path | None, form: str, **options: tuple[str, ...]) -> None:
+def assign(module: str, node: str, repo: Path | None, form: str, **options: Any) -> None:
     """Assign a module to a node, or edit the assignment.
 
     In a terminal, you are prompted for missing values, and for a provider if several can satisfy a

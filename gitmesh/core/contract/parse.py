@@ -67,6 +67,7 @@ class _ContractParser:
             unique=tuple(self.value.get("unique", ())),
             credential=None if section is None else _parse_credential(section),
             tls=self.value.get("tls", False),
+            automatic=self.value.get("automatic", False),
             at=self.at,
         )
 
@@ -123,6 +124,11 @@ class _ContractParser:
         self._check_derived(contract)
         self._check_hashed_fields(contract)
         self._check_credential(contract)
+        if contract.automatic and contract.keeps_content:
+            message = (
+                "a contract that stores data cannot be `automatic`, because switching would leave data behind"
+            )
+            self.refuse(("automatic",), message, "remove `automatic`")
         if self.name == "secret" and not self.refusals:
             self._check_secret(contract)
 

@@ -58,7 +58,12 @@ class ContainerSpecBuilder(Struct, frozen=True):
             if (self.assignment.id, requirement) in self.reader.bindings:
                 env |= when.env
                 env_file |= when.env_file
-                files |= when.files
+                files |= {
+                    path: replace(files[path], tree=_merge_trees(files[path].tree, each.tree))
+                    if each.merge
+                    else each
+                    for path, each in when.files.items()
+                }
                 mounts |= when.mounts
                 publish += when.publish
         owner = _secret_owner(container)
@@ -201,6 +206,12 @@ class ContainerSpecBuilder(Struct, frozen=True):
         """Return the container port of the requirement named `port`, or `port` unchanged."""
         binding = self.reader.bindings.get((self.assignment.id, port)) if isinstance(port, str) else None
         return port if binding is None else binding.fields["listens"]
+
+
+def _merge_trees(base: Tree, added: Tree) -> Tree:
+    if isinstance(base, Mapping) and isinstance(added, Mapping):
+        return {**base, **{key: _merge_trees(base.get(key), each) for key, each in added.items()}}
+    return added
 
 
 def _secret_owner(container: Container) -> str:

@@ -26,6 +26,27 @@ def check_files(checker: ModuleChecker, container: Container, name: str) -> None
             _check_outside_mounts(checker, name, path, content, mounts)
             _check_format(checker, name, content)
             _check_each(checker, name, path, content)
+            if content.merge:
+                _check_merge(checker, name, container, path, content)
+
+
+def _check_merge(
+    checker: ModuleChecker, name: str, container: Container, path: Text, content: FileContent
+) -> None:
+    """Refuse `merge` unless it extends a structured file of the container and keeps its other settings."""
+    base = container.files.get(path)
+    if base is None or base is content or base.format != content.format or base.format not in _STRUCTURED:
+        message = "`merge` needs a structured file with the same path and format outside `when`"
+        fix = "define the file under the container's `files`, and set `merge` only under `when`"
+    elif not all(each.files.get(path, content).merge for each in container.when.values()):
+        message = "another `when` condition replaces the file that this one merges into"
+        fix = "set `merge: true` under both conditions"
+    elif content.owner or content.mode or content.each != base.each:
+        message = "`merge` cannot change a file's `owner`, `mode` or `each`"
+        fix = "set `owner` and `mode` only outside `when`, and use the same `each` in both places"
+    else:
+        return
+    checker.refuse(Code.SCHEMA, name, message, content.at.child("merge"), fix)
 
 
 def _check_duplicate_paths(checker: ModuleChecker, container: Container, name: str) -> None:
@@ -46,11 +67,12 @@ def _check_duplicate_paths(checker: ModuleChecker, container: Container, name: s
 
 
 def _paths_of(part: EnvironmentPart) -> Iterator[tuple[str, str, At]]:
-    """Yield ("mounts" or "files", path, source location) for each mount and file of `part`."""
+    """Yield ("mounts" or "files", path, source location) for each mount and whole file of `part`."""
     for path in part.of.mounts:
         yield "mounts", path, part.place("mounts", path)
     for text, content in part.of.files.items():
-        yield "files", with_placeholders(text), content.at
+        if not content.merge:
+            yield "files", with_placeholders(text), content.at
 
 
 def literal_path(path: Text) -> str:

@@ -102,6 +102,8 @@ class Contract(Struct, frozen=True, dict=True):
     credential: ContractCredential | None = None
     tls: bool = False
     at: At = NOWHERE
+    automatic: bool = False
+    """Whether `auto-use` may enable and disable optional requirements of this contract."""
 
     @cached_property
     def has_hashes(self) -> bool:
@@ -170,6 +172,8 @@ class FileContent(Struct, frozen=True):
     owner: str | None = None
     mode: str | None = None
     each: str | None = None
+    merge: bool = False
+    """Whether a `when` section adds `tree` to the container's file instead of replacing that file."""
 
 
 class Mount(Struct, frozen=True):
@@ -460,6 +464,10 @@ class Assignment(Struct, frozen=True, dict=True):
     from_: Mapping[str, SourceDatabase] = field(default_factory=dict)
     """The external database to import, by requirement (G8)."""
     restore: RestoreRequest | None = None
+    auto_use: bool = False
+    without: tuple[str, ...] = ()
+    automatic: tuple[str, ...] = ()
+    """The optional requirements that `auto_use` enables. Only a resolution's mesh has them."""
 
     @cached_property
     def id(self) -> str:
@@ -467,8 +475,8 @@ class Assignment(Struct, frozen=True, dict=True):
         return f"{self.module}@{self.node}"
 
     def opts_into(self, requirement: str) -> bool:
-        """Return whether the optional `requirement` is enabled by `uses`, `pins` or `place`."""
-        return requirement in self.uses or requirement in self.pins or requirement in self.place
+        """Return whether the optional `requirement` is enabled by `uses`, `pins`, `place` or `auto-use`."""
+        return requirement in (*self.uses, *self.pins, *self.place, *self.automatic)
 
     def is_fresh(self, requirement: str) -> bool:
         """Return whether `fresh` covers `requirement`."""

@@ -41,6 +41,7 @@ def shared_changes(old: Resolution, new: Resolution) -> tuple[SharedChange, ...]
         *_values_file_changes(old.mesh, new.mesh),
     ]
     found += [
+        *_automatic_use_changes(old, new),
         *_handed_secret_changes(old, new),
         *_spread_changes(old.mesh, new.mesh),
         *_mesh_file_changes(old.mesh, new.mesh),
@@ -120,6 +121,19 @@ def _consumers_of_module(old: Resolution, new: Resolution, module: str) -> Itera
                 yield AffectedAssignment(consumer, f"gets its {name} from {binding.by}")
 
 
+def _automatic_use_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
+    """Yield the providers that existing assignments start or stop using because of `auto-use`."""
+    touched: dict[str, list[AffectedAssignment]] = {}
+    for side, other, verb in ((new, old, "starts"), (old, new, "stops")):
+        for id_, each in side.mesh.assignments.items():
+            for name in each.automatic if id_ in other.mesh.assignments else ():
+                if (id_, name) not in other.bindings:
+                    provider = side.mesh.assignments[side.bindings[id_, name].by]
+                    why = f"{verb} using {provider.id} as `{name}` (auto-use)"
+                    touched.setdefault(provider.at.file, []).append(AffectedAssignment(id_, why))
+    return (_build_change(file, affected) for file, affected in touched.items())
+
+
 def _contract_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     for name in differing_keys(old.contracts, new.contracts):
         contract = new.contracts.get(name) or old.contracts[name]
@@ -190,7 +204,10 @@ def _handed_secret_changes(old: Resolution, new: Resolution) -> Iterator[SharedC
 def _spread_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     touched: dict[str, list[AffectedAssignment]] = {}
     for id_ in differing_keys(old.assignments, new.assignments):
-        for each in (new.assignments.get(id_), old.assignments.get(id_)):
+        before, after = old.assignments.get(id_), new.assignments.get(id_)
+        if before and after and replace(before, automatic=after.automatic) == after:
+            continue
+        for each in (after, before):
             if each is not None and each.spread is not None:
                 touched.setdefault(each.spread, []).append(
                     AffectedAssignment(id_, "is assigned by this spread")

@@ -115,6 +115,9 @@ def _section_schemas(mesh: Mesh, module: Module, assignment: Assignment | None) 
             module, closed_object("The provider of each requirement.", _pin_schemas(mesh, requires), ())
         ),
         "uses": _enum_list_schema("Optional requirements to enable.", _with_previous_names(module, optional)),
+        "without": _enum_list_schema(
+            "Optional requirements that `auto-use` must not enable.", _with_previous_names(module, optional)
+        ),
         "values": _allow_previous_names(module, _values_section_schema(mesh, module, assignment)),
         "place": _allow_previous_names(module, place),
         "holds": _enum_list_schema("Seats that this assignment holds.", module.seats),

@@ -93,6 +93,9 @@ def choose_provider(
         if ruled is None:
             return Choice(recorded, RECORDED)
         if ruled.provider != recorded and not _may_switch(mesh, requirement.contract, ruled):
+            # Automatic requirements have no pin to keep them in place when a closer provider appears.
+            if requirement.name in consumer.automatic and candidates.includes(recorded):
+                return Choice(recorded, RECORDED)
             return ImplicitProviderChange(
                 consumer, requirement, recorded, ruled, candidates.includes(recorded)
             )

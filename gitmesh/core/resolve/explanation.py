@@ -10,6 +10,7 @@ from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import AnswerHole, Hole, SecretHole, TextWithHoles, holes
 from gitmesh.core.model.mesh import Assignment, Json, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
+from gitmesh.core.resolve.automatic_uses import why_unused
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.candidates import all_offers, candidates_among
 from gitmesh.core.resolve.choose import OWN_NODE, PINNED, RECORDED, seat_of
@@ -49,6 +50,8 @@ class Explanation(Struct, frozen=True):
     recorded: str | int | None
     others: Mapping[str, str]
     parts: tuple[FieldExplanation, ...]
+    automatic: bool = False
+    why_unused: str | None = None
 
 
 def explain_requirements(
@@ -101,11 +104,15 @@ def _explain_requirement(
     binding = resolution.bindings.get((consumer.id, requirement.name))
     by, rule = (None, None) if binding is None else (binding.by, binding.rule)
     entry = record.of(consumer.id)
+    mesh = resolution.mesh
+    used = requirement in used_requirements(mesh, consumer)
     return Explanation(
         id=f"{consumer.id}.{requirement.name}",
         kind=requirement.kind.value,
         contract=requirement.contract,
-        used=requirement in used_requirements(resolution.mesh, consumer),
+        used=used,
+        automatic=requirement.name in consumer.automatic,
+        why_unused=None if used else why_unused(mesh, resolution.holders, offers, consumer, requirement),
         by=by,
         rule=rule,
         recorded=entry.providers.get(requirement.name, entry.ports.get(requirement.name)),

@@ -33,6 +33,7 @@ from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Re
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 from gitmesh.core.resolve import choose as choosing
+from gitmesh.core.resolve.automatic_uses import circular_uses, with_automatic_uses
 from gitmesh.core.resolve.backups import backup_secrets, next_generations
 from gitmesh.core.resolve.bindings import (
     Binding,
@@ -117,12 +118,11 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     mesh, node_refusals = check_renamed_nodes(mesh, record)
     mesh, renamed_record, names, move_refusals = _follow_moves(mesh, record)
     formats = formats_of(mesh.gitmesh, renamed_record)
-    demand = _collect_demand(mesh, renamed_record)
 
     holders, seat_refusals = assign_seats(mesh)
+    mesh, demand, provided, provider_refusals = _bind_demand(mesh, renamed_record, holders)
     ports, port_refusals = allocate_ports(mesh, renamed_record, _port_requests(demand), earlier)
     local, local_refusals = _bind_locally(mesh, demand, ports, formats)
-    provided, provider_refusals = _bind_providers(mesh, renamed_record, demand, holders)
     bindings = local | provided
     secrets = _resolve_secrets(mesh, provided)
 
@@ -203,6 +203,23 @@ def _apply_renames(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
     return rename_unassigned_requirements(
         mesh, apply_requirement_renames(mesh, follow_moves(record, names))
     ), names
+
+
+def _bind_demand(
+    mesh: Mesh, record: Record, holders: Mapping[str, str]
+) -> tuple[Mesh, Demand, dict[tuple[str, str], Binding], list[Refusal]]:
+    """Decide which requirements are used, and choose their providers.
+
+    A cycle shows only after providers are chosen, and then costs a second pass.
+    """
+    excluded: set[tuple[str, str]] = set()
+    while True:
+        mesh = with_automatic_uses(mesh, holders, excluded)
+        demand = _collect_demand(mesh, record)
+        provided, refusals = _bind_providers(mesh, record, demand, holders)
+        if not (circular := circular_uses(mesh, record, provided)):
+            return mesh, demand, provided, refusals
+        excluded.update(circular)
 
 
 def _collect_demand(mesh: Mesh, record: Record) -> Demand:

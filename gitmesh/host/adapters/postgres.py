@@ -551,9 +551,10 @@ def _ensure_database(session: PostgresSession, consumer: Consumer) -> bool:
     if current is None:
         if not consumer.begins:
             raise ResourceGoneError(f"the database {owner}")
+        locale = "ENCODING 'UTF8' LC_COLLATE 'C' LC_CTYPE 'C'" if consumer.asks.get("locale") == "C" else ""
         session.run(
             f"CREATE DATABASE {quote_identifier(owner)} OWNER {quote_identifier(owner)} TEMPLATE "
-            "template0 CONNECTION LIMIT 0"
+            f"template0 CONNECTION LIMIT 0 {locale}"
         )
     elif current != owner:
         change_owner = f"ALTER DATABASE {quote_identifier(owner)} OWNER TO {quote_identifier(owner)}"

@@ -31,7 +31,7 @@ from gitmesh.core.model.wording import closest_match
 
 PLACED = ("directory", "access", "device", "port")
 """The host contracts that an assignment may set under `place`."""
-SECTIONS = ("pins", "uses", "values", "place", "holds", "grants")
+SECTIONS = ("pins", "uses", "without", "values", "place", "holds", "grants")
 """The sections of an assignment that may be present but empty."""
 
 
@@ -69,6 +69,8 @@ def read_assignment(
         at=At(file),
         pins=settings.get("pins", {}),
         uses=tuple(settings.get("uses", ())),
+        auto_use=settings.get("auto-use", False),
+        without=tuple(settings.get("without", ())),
         values=settings.get("values", {}),
         place=settings.get("place", {}),
         holds=tuple(settings.get("holds", ())),
@@ -171,6 +173,7 @@ def check_assignments(
                 yield _unknown_name_refusal(
                     subject, module, name, at=at, known=optional, noun="optional requirement"
                 )
+        yield from _check_without(assignment, module, subject)
         if assignment.values:
             if module.name not in keys:
                 keys[module.name] = value_keys(module, contracts)
@@ -179,6 +182,21 @@ def check_assignments(
         yield from _check_places(assignment, module, subject)
         yield from _check_grants(assignment, module, subject)
         yield from _check_has_content(assignment, module, contracts, subject)
+
+
+def _check_without(assignment: Assignment, module: Module, subject: str) -> Iterator[Refusal]:
+    """Yield refusals for `without` entries that are not optional, or that another setting enables."""
+    for number, name in enumerate(assignment.without):
+        at = assignment.at.child("without", number)
+        optional = [each.name for each in module.requires.values() if each.optional]
+        if name not in optional:
+            yield _unknown_name_refusal(
+                subject, module, name, at=at, known=optional, noun="optional requirement"
+            )
+        elif assignment.opts_into(name):
+            message = f"`{name}` is listed under `without`, but `uses`, `pins` or `place` enables it"
+            fix = _removal_fix("remove one of the two entries", None)
+            yield Refusal(Code.SCHEMA, f"{subject}.{name}", message, at, answers=(fix,))
 
 
 def _unset_command(subject: str, command: str, key: str) -> str | None:

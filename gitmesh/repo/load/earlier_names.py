@@ -34,6 +34,7 @@ def with_current_names(each: Assignment, names: RequirementRenames) -> Assignmen
         each,
         pins=_rename_keys(each.pins, names),
         uses=_rename_items(each.uses, names),
+        without=_rename_items(each.without, names),
         values=_rename_keys(each.values, names),
         place=_rename_keys(each.place, names),
         from_=_rename_keys(each.from_, names),

@@ -336,7 +336,12 @@ class _ModuleParser:
         kind = next(each for each in _FORMATS if each in value)
         here, given = at.child(kind), value[kind]
         content = FileContent(
-            kind, at, owner=value.get("owner"), mode=value.get("mode"), each=value.get("each")
+            kind,
+            at,
+            owner=value.get("owner"),
+            mode=value.get("mode"),
+            each=value.get("each"),
+            merge=value.get("merge", False),
         )
         if kind == "text":
             return replace(content, text=self.text(given, here))

@@ -127,6 +127,17 @@ def test_the_verifier_is_written_only_when_the_password_changes(real: PostgresBe
 
 
 @pytest.mark.real
+def test_database_is_created_with_requested_locale(real: PostgresBench) -> None:
+    app = consumer(locale="C")
+    real.adapter.ensure(real.backend, app, credential(app))
+    query = (
+        "SELECT datcollate, datctype, pg_encoding_to_char(encoding) FROM pg_database WHERE datname = :name"
+    )
+    with as_admin(real) as session:
+        assert list(session.run(query, name=app.as_)[0]) == ["C", "C", "UTF8"]
+
+
+@pytest.mark.real
 def test_only_requested_extensions_are_installed(real: PostgresBench) -> None:
     app = consumer(extensions=["citext", "earthdistance"])
     real.adapter.ensure(real.backend, app, credential(app))
