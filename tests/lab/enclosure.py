@@ -6,6 +6,7 @@ process, mount and network inside, so even a killed test needs no cleanup.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
 import subprocess
@@ -42,14 +43,22 @@ def run_in(
     check: bool = True,
     within: float = 120,
 ) -> CommandResult:
-    """Run a command in the namespaces of `process`, with `given` as standard input.
+    """Run a command in the namespaces of `process`. See `run_on_host`."""
+    entered = ["nsenter", f"--target={process}", *namespaces, "--", *command]
+    return run_on_host(entered, given=given, check=check, within=within)
+
+
+def run_on_host(
+    command: Sequence[str], *, given: str | bytes = b"", check: bool = True, within: float = 120
+) -> CommandResult:
+    """Run a command with `given` as standard input.
 
     Fail the test after `within` seconds or, with `check`, on a non-zero exit status.
     """
     shown = " ".join(command)
     try:
         result = subprocess.run(
-            ["nsenter", f"--target={process}", *namespaces, "--", *command],
+            command,
             input=given.encode() if isinstance(given, str) else given,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=ENVIRONMENT, timeout=within, check=False,
         )  # fmt: skip
@@ -59,6 +68,18 @@ def run_in(
     if check and result.returncode:
         pytest.fail(f"`{shown}` ended with {result.returncode}:\n{output}")
     return CommandResult(result.returncode, output)
+
+
+@contextmanager
+def in_network_of(process: int) -> Iterator[None]:
+    """Run this thread and its new child processes in another network namespace."""
+    setns = ctypes.CDLL(None).setns
+    with Path("/proc/thread-self/ns/net").open() as own, Path(f"/proc/{process}/ns/net").open() as other:
+        assert setns(other.fileno(), 0) == 0
+        try:
+            yield
+        finally:
+            assert setns(own.fileno(), 0) == 0
 
 
 def _text(blob: bytes) -> str:

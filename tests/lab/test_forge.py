@@ -5,19 +5,17 @@ The nodes and the controller run on their own timers. The tests share state and 
 
 from __future__ import annotations
 
-import ctypes
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
 from gitmesh.forge.client import ForgeError
 from tests.forge.actions_runner import ActionsRunner
 from tests.forge.gitea_server import SETUP_SCOPES, GiteaServer, running_gitea, wait_for
+from tests.lab.enclosure import in_network_of
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
 from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
@@ -25,18 +23,6 @@ from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machi
 pytestmark = [pytest.mark.system, pytest.mark.real]
 REPOSITORY = "acme/mesh"
 Record = Callable[[str, object], None]
-
-
-@contextmanager
-def in_network_of(process: int) -> Iterator[None]:
-    """Run this thread and its new child processes in another network namespace."""
-    setns = ctypes.CDLL(None).setns
-    with Path("/proc/thread-self/ns/net").open() as own, Path(f"/proc/{process}/ns/net").open() as other:
-        assert setns(other.fileno(), 0) == 0
-        try:
-            yield
-        finally:
-            assert setns(own.fileno(), 0) == 0
 
 
 @dataclass
