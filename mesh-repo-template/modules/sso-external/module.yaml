@@ -1,0 +1,73 @@
+module: sso-external
+about: Single sign-on through your existing OpenID Connect provider, for applications and protected routes.
+requires:
+  # The provider's discovery document lists the other URLs.
+  discovery-url:     {operator: {type: string, format: uri, description: The URL of .well-known/openid-configuration.}}
+  issuer:            {operator: {type: string, format: uri, description: The value of issuer.}}
+  authorization-url: {operator: {type: string, format: uri, description: The value of authorization_endpoint.}}
+  token-url:         {operator: {type: string, format: uri, description: The value of token_endpoint.}}
+  userinfo-url:      {operator: {type: string, format: uri, description: The value of userinfo_endpoint.}}
+  jwks-url:          {operator: {type: string, format: uri, description: The value of jwks_uri.}}
+  scopes:            {operator: {type: string}, default: openid profile email}
+  # All applications and routes share this client. Register their callback URLs with the provider.
+  client-id:         {operator: {type: string}}
+  client-secret:     {module: secret, source: operator}
+  # Rotate this to end all sessions on protected routes.
+  cookie:            {module: secret, length: 32}
+  auth:              {host: port, listens: 4180}
+containers:
+  forward-auth:
+    image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.3-alpine
+    user: '65532:65532'
+    command: [--config=/etc/oauth2-proxy.toml]
+    files:
+      /etc/oauth2-proxy.toml:
+        toml:
+          provider: oidc
+          oidc_issuer_url: '${issuer:value}'
+          # With discovery, the container could not start while the provider is down.
+          skip_oidc_discovery: true
+          login_url: '${authorization-url:value}'
+          redeem_url: '${token-url:value}'
+          profile_url: '${userinfo-url:value}'
+          oidc_jwks_url: '${jwks-url:value}'
+          scope: '${scopes:value}'
+          client_id: '${client-id:value}'
+          client_secret: '${client-secret:value}'
+          approval_prompt: auto
+          code_challenge_method: S256
+          email_domains: ['*']
+          http_address: 0.0.0.0:4180
+          proxy_prefix: /.gitmesh/sign-in
+          set_xauthrequest: true
+          skip_provider_button: true
+          request_logging: false
+          cookie_name: __Host-gitmesh
+          cookie_secret: '${cookie:value}'
+          cookie_samesite: lax
+          cookie_refresh: 1m
+          # Lets several tabs sign in at once.
+          cookie_csrf_per_request: true
+          cookie_csrf_per_request_limit: 10
+    publish: [auth]
+    health: {http: {port: auth, path: /ping}, within: 30s}
+jobs:
+  # Makes an outage of the provider visible in `gitmesh status`.
+  reach-provider:
+    at: every 1m
+    in: forward-auth
+    command: [wget, -q, -T, '20', -O, /dev/null, '${discovery-url:value}']
+provides:
+  oidc:
+    serves:
+      issuer: '${issuer:value}'
+      discovery-url: '${discovery-url:value}'
+      authorization-url: '${authorization-url:value}'
+      token-url: '${token-url:value}'
+      userinfo-url: '${userinfo-url:value}'
+      jwks-url: '${jwks-url:value}'
+      scopes: '${scopes:value}'
+      client-id: '${client-id:value}'
+      client-secret: '${client-secret:value}'
+  forward-auth:
+    serves: {address: '${auth:address}'}

@@ -1,0 +1,46 @@
+-- Make Gitea's clients match the mesh. Its API cannot set a client's ID or secret.
+-- Clients that were created in Gitea have UUIDs as IDs, and are left unchanged.
+BEGIN;
+
+CREATE TEMP TABLE declared AS
+SELECT client ->> 'id' AS id, client ->> 'hash' AS hash, client -> 'redirects' AS redirects
+FROM (SELECT CAST(data AS TEXT) AS client FROM fsdir('/opt/mesh/clients') WHERE name GLOB '*.json')
+UNION ALL
+SELECT 'gitmesh-routes', '', json_group_array('https://' || host.value || '/.gitmesh/sign-in/callback')
+FROM fsdir('/opt/mesh/routes') AS route, json_each(CAST(route.data AS TEXT), '$.names') AS host
+WHERE route.name GLOB '*.json';
+
+DELETE FROM oauth2_application WHERE client_id GLOB 'gitmesh-*' AND client_id NOT IN (SELECT id FROM declared);
+DELETE FROM oauth2_grant WHERE application_id NOT IN (SELECT id FROM oauth2_application);
+DELETE FROM oauth2_authorization_code WHERE grant_id NOT IN (SELECT id FROM oauth2_grant);
+
+INSERT INTO oauth2_application
+    (uid, name, client_id, client_secret, confidential_client, skip_secondary_authorization, redirect_uris)
+SELECT 0, id, id, hash, hash != '', TRUE, redirects FROM declared WHERE TRUE
+ON CONFLICT (client_id) DO UPDATE SET
+    client_secret = excluded.client_secret,
+    confidential_client = excluded.confidential_client,
+    redirect_uris = excluded.redirect_uris;
+
+-- Each enabled user has a grant for each declared client. A grant skips the consent page and fixes the scope,
+-- so that an application cannot use an administrator's token to manage accounts.
+CREATE VIEW gitmesh_grant AS
+SELECT user.id AS user_id, client.id, 'openid profile email groups read:misc', strftime('%s')
+FROM user, oauth2_application AS client
+WHERE user.type = 0 AND user.is_active AND NOT user.prohibit_login AND client.client_id GLOB 'gitmesh-*';
+
+INSERT OR IGNORE INTO oauth2_grant (user_id, application_id, scope, created_unix) SELECT * FROM gitmesh_grant;
+
+CREATE TRIGGER gitmesh_user_added AFTER INSERT ON user BEGIN
+    INSERT OR IGNORE INTO oauth2_grant (user_id, application_id, scope, created_unix)
+    SELECT * FROM gitmesh_grant WHERE user_id = new.id;
+END;
+
+-- Gitea renews the tokens of a disabled user for as long as the grant exists.
+CREATE TRIGGER gitmesh_user_changed AFTER UPDATE OF is_active, prohibit_login ON user BEGIN
+    DELETE FROM oauth2_grant WHERE user_id = new.id AND (new.prohibit_login OR NOT new.is_active);
+    INSERT OR IGNORE INTO oauth2_grant (user_id, application_id, scope, created_unix)
+    SELECT * FROM gitmesh_grant WHERE user_id = new.id;
+END;
+
+COMMIT;
