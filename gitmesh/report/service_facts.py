@@ -25,7 +25,8 @@ def service_facts(declarations: Iterable[DeclarationOutline]) -> dict[str, Servi
     for spec in specs.values():
         for route in spec.provides["route"].consumers if "route" in spec.provides else ():
             if name := route.asks.get("name"):
-                urls.setdefault(assignment_of(route.to), []).append(f"https://{normalise_name(name)}")
+                url = f"https://{normalise_name(name)}{route.asks.get('path', '')}"
+                urls.setdefault(assignment_of(route.to), []).append(url)
     return {
         id_: ServiceFacts(
             tuple(urls.get(id_, ())), {name: each.image for name, each in spec.containers.items()}

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import IO
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
+from gitmesh.app.keys.certificate import check_certificate
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -43,6 +44,7 @@ def hand_secret(
     value, affix_notes = _strip_module_affixes(checkout, readers or (name,), read_value())
     _check_contracts(name, value, readers)
     _check_formats(checkout, value, readers)
+    certificate_notes = check_certificate(checkout.resolve()[0], readers, value)
     path = f"handed/{name}.yaml"
     changes = {path: _encrypt(name, value, to), **_repair_sops_rules(checkout, root)}
     _check_embedded_is_text(checkout.with_files(changes), value, readers)
@@ -51,6 +53,7 @@ def hand_secret(
         f"used by {reader_names}; encrypted for the vault on {root.roles.vault.node} and {len(to) - 1} "
         f"recovery key{'s' * (len(to) != 2)}",
         *affix_notes,
+        *certificate_notes,
         *_replacement_warnings(checkout, readers),
         *left_out,
         "the vault reads the value after the next deploy",

@@ -1,4 +1,4 @@
-"""Set an environment variable to a secret that reaches its node through the vault."""
+"""Set an environment variable or a certificate to a secret that reaches its node through the vault."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.route import is_certificate_key
 from gitmesh.trust.secret import Secret
 
 
@@ -33,13 +34,14 @@ def set_secret_variable(
     module = require_module(checkout.mesh, module_of(owner))
     check_setting_key(checkout.mesh, module, key)
     parsed = setting_key(module, key)
-    if parsed is None or parsed.section != "env":
+    if not (parsed.section == "env" if parsed else is_certificate_key(checkout.mesh, module, key)):
         raise UsageError(
-            "--secret applies only to env.NAME", "gitmesh hand NAME  # for a module's own secret"
+            "--secret applies only to env.NAME and ROUTE.certificate",
+            "gitmesh hand NAME  # for a module's own secret",
         )
     # Reuse the name of the value that is being replaced, but never one that something else reads.
     taken = checkout.with_files(put(None).changes).mesh.handed
-    stem = re.sub("[^a-z0-9]+", "-", f"{owner}-{parsed.name}".lower())[:58].rstrip("-")
+    stem = re.sub("[^a-z0-9]+", "-", f"{owner}-{parsed.name if parsed else key}".lower())[:58].rstrip("-")
     names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
     name = next(each for each in names if each not in taken)
     setting = put({"secret": name})

@@ -11,6 +11,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
+from gitmesh.core.model.route import OPTIONS, has_options, is_certificate_key, with_sign_in
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.setting_checks import setting_problem
@@ -66,8 +67,8 @@ def require_assignment(checkout: Checkout, id_: str) -> Assignment:
 
 def lookup_requirement(module: Module, name: str) -> Requirement:
     """Return the module's named requirement, or raise UsageError."""
-    if name in module.requires:
-        return module.requires[name]
+    if requirement := with_sign_in(module).get(name):
+        return requirement
     hint = (
         did_you_mean(name, list(module.requires)) or f"; available: {_quote_names(module.requires) or 'none'}"
     )
@@ -172,8 +173,8 @@ def parse_place(module: Module, name: str, text: str) -> Json:
 def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
     """Parse `text` as strict YAML and validate it for a setting such as `workers` or `web.name` (B5).
 
-    For a string setting, text that parses as another type is used literally. Raises UsageError, which never
-    repeats a secret that was passed instead of its name (C10).
+    For a string setting, text that parses as another type is used literally. A list of strings may omit its
+    brackets. Raises UsageError, which never repeats a secret that was passed instead of its name (C10).
     """
     schema = _setting_schema(mesh, module, key)
     if setting_key(module, key):
@@ -184,6 +185,8 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
             "VALUE is a placeholder\n"
             f"replace it with the value of `{key}`, or pass \"'VALUE'\" for the literal word"
         )
+    if schema.get("items", {}).get("type") == "string" and not text.lstrip().startswith(("[", "- ")):
+        return validate_value(mesh, module, key, [each.strip() for each in text.split(",")])
     text_wanted = schema.get("type") == "string"
     value, refusals = read("VALUE", f"- {text}\n".encode())
     readable = not refusals and isinstance(value, list) and len(value) == 1 and "\n" not in text
@@ -213,11 +216,14 @@ def validate_value(mesh: Mesh, module: Module, key: str, value: Json) -> Json:
 
 def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> None:
     """Raise UsageError if `key` takes the name of a handed secret and `value` is not such a name."""
-    if key in module.requires and is_handed(module.requires[key]) and str(value) not in mesh.handed:
+    is_secret = key in module.requires and is_handed(module.requires[key])
+    if (is_secret or is_certificate_key(mesh, module, key)) and str(value) not in mesh.handed:
         raise UsageError(
             f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
             f"{_quote_names(sorted(mesh.handed)) or 'none'}",
-            f"gitmesh hand {module.name}@NODE.{key}",
+            f"gitmesh hand {module.name}@NODE.{key}"
+            if is_secret
+            else f"gitmesh set {module.name}@NODE {key} --secret < FILE",
         )
 
 
@@ -232,7 +238,9 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
         message = f"cannot set `{key}` of `{module.name}` because it is a secret that the vault generates"
         raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
     hint = did_you_mean(key, list(settable)) or f"; available: {_quote_names(settable) or 'none'}"
-    if re.match("[A-Z_]", key) and key.lower() not in settable:
+    if key.partition(".")[2] in OPTIONS and not has_options(mesh.contracts.get("route")):
+        hint += "\nroute options need the current contracts/route.yaml: see docs/how-to/routes.md"
+    elif re.match("[A-Z_]", key) and key.lower() not in settable:
         hint += f"\nto set an environment variable, use the key env.{key.partition('=')[0]}"
     elif {"env", "limits", *LIMITS}.intersection(key.split(".")):
         hint = (

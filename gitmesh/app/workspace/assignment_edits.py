@@ -34,6 +34,7 @@ from gitmesh.app.workspace.request_edits import rename_in_requests, request_chan
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.model.route import is_certificate_key
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
 
@@ -96,6 +97,8 @@ def set_assignment_value(
         if not draft.has_entry("values", key):
             check_setting_key(checkout.mesh, module, key)
         draft.drop(["values", key])
+    elif isinstance(value, dict) and "secret" in value and is_certificate_key(checkout.mesh, module, key):
+        draft.put(["values", key], value["secret"])  # the same edit supplies this secret
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
     return _without_unused_secrets(draft_edit(draft, id_), module, key)
@@ -106,6 +109,8 @@ def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdi
     before = edit.checkout
     settings = (one for each in before.assignments_of(module.name) for one in settings_of(before.mesh, each))
     names = {each.secret for each in settings if each.key.text == key and each.secret}
+    if is_certificate_key(before.mesh, module, key):
+        names = {str(each.values.get(key)) for each in before.assignments_of(module.name)}
     files = {**before.files, **edit.changes} if names else {}
     unused = {
         f"handed/{name}.yaml": None

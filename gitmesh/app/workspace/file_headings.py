@@ -10,6 +10,7 @@ from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
+from gitmesh.core.model.route import OPTIONS
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.repo.load.assignments import PLACED
@@ -55,7 +56,10 @@ def _add_headings(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Map
 def _value_headings(mesh: Mesh, module: Module) -> dict[str, str]:
     found = {}
     for key, schema in value_schemas(mesh, module).items():
-        handed = is_handed(module.requires[key.partition(".")[0]])
+        name, _, ask = key.partition(".")
+        if ask in OPTIONS and module.requires[name].contract == "route":
+            continue  # nine rarely used headings would bury the others
+        handed = is_handed(module.requires[name])
         kind = schema.get("format") or schema.get("type")
         found[key] = "name of a handed secret" if handed else kind if isinstance(kind, str) else "value"
     return found

@@ -42,7 +42,7 @@ class _TakesDashedValues(click.Command):
 @click.option(
     "--secret",
     is_flag=True,
-    help="Read the value of env.NAME from a prompt or standard input, and encrypt it for the vault.",
+    help="Read env.NAME or web.certificate from a prompt or standard input, and encrypt it for the vault.",
 )
 @click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of MODULE.")
 @click.option("--label", metavar="LABEL", help="Set the value for MODULE on nodes with this label.")
@@ -64,7 +64,10 @@ def set_value(
 
     Write ASSIGNMENT as module@node, or omit @node if the module has one assignment. KEY is a requirement,
     such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects a string, VALUE is
-    parsed as YAML, so 4 is a number and true is a boolean.
+    parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list with commas.
+
+    A route such as `web` also has the parameters sign-in, groups, public-paths, allow, aliases, redirects,
+    path, strip-path and certificate.
 
     The KEY `env.NAME` sets an environment variable to the literal VALUE, unless the module fills it from a
     requirement. `limits.memory`, `limits.cpus` and `limits.nofile` set resource limits. These keys apply to

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import lru_cache
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv6Address, ip_network
 
 from gitmesh.core.model.hostname import has_invalid_character
 
@@ -13,6 +13,7 @@ _LABEL = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 _HOSTNAME = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
 _LOCAL = re.compile(r"[A-Za-z0-9!#$%&'*+/=?^_`{|}~-]+(?:\.[A-Za-z0-9!#$%&'*+/=?^_`{|}~-]+)*", re.ASCII)
 _URI = r"(?i)[a-z][a-z0-9+.-]*:(?://(?:[^\s/?#]+|(?=/))|(?!//))[^\s<>\"\\^`{|}]*"
+_URL_PATH = r"(?:/(?!\.+(?:/|$))[A-Za-z0-9._~@-]+)*"
 _DATE = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])", re.ASCII)
 
 
@@ -60,6 +61,18 @@ FORMATS: dict[str, tuple[str, Callable[[str], bool]]] = {
     "email": ("an e-mail address", _is_email),
     "ipv4": ("an IPv4 address", _is_ipv4),
     "ipv6": ("an IPv6 address", _is_ipv6),
+    "ip-range": (
+        "an IP address, or a network such as 192.168.1.0/24",
+        lambda value: "%" not in value and _parses_as(ip_network, value),
+    ),
+    "host-pattern": (
+        "a host name such as git.example.org or *.example.org",
+        lambda value: _is_hostname(value.removeprefix("*.")),
+    ),
+    "url-path": (
+        "a path such as /api, without wildcards or a trailing slash",
+        lambda value: re.fullmatch(_URL_PATH, value) is not None,
+    ),
     "date": ("a date such as 2027-01-31", lambda value: _DATE.fullmatch(value) is not None),
 }
 """Each format's description and validator, by name."""

@@ -119,6 +119,8 @@ def _string_problem(schema: Schema, value: str) -> str | None:
     if "format" in schema:
         wanted, fits = FORMATS[schema["format"]]
         if not fits(value):
+            if schema["format"] == "hostname" and value.startswith("*."):
+                return f"expected {wanted}; a route takes wildcards in `aliases`, with your own `certificate`"
             stray = schema["format"] == "hostname" and has_invalid_character(value)
             return f"expected {wanted}; {INVALID_CHARACTER_HINT}" if stray else f"expected {wanted}"
     if "pattern" in schema:

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.declare.route_spec import certificate_files
 from gitmesh.core.model.declaration import (
     ContainerSpec,
     FileSpec,
@@ -70,6 +71,9 @@ class ContainerSpecBuilder(Struct, frozen=True):
         composed_env, composed_files = self._build_env(container, env, owner)
         for path, content in files.items():
             composed_files |= self._build_files(path, content, owner)
+        if publish and (routes := self.clients.get((self.assignment.id, "route"))):
+            for pem, text in certificate_files(self.reader, routes).items():
+                composed_files[pem] = _build_text_file(text, owner, None, None)
         if container.reads_as == ANYBODY:
             composed_files = {path: _make_world_readable(each) for path, each in composed_files.items()}
         return ContainerSpec(

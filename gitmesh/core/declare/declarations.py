@@ -18,6 +18,7 @@ from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.declare.network import build_network
+from gitmesh.core.declare.route_spec import PortGuards, declared_asks
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AccountSpec,
@@ -82,8 +83,9 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
         network = replace(network, renamed={})
     clients = _consumers_by_provision(resolution)
     revoked = _revoked_nodes(mesh)
+    guards = PortGuards(resolution.reader)
     specs = {
-        id_: _build_assignment_spec(resolution, each, clients, revoked)
+        id_: _build_assignment_spec(resolution, each, clients, revoked, guards)
         for id_, each in sorted(mesh.assignments.items())
     }
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
@@ -235,6 +237,7 @@ def _build_assignment_spec(
     assignment: Assignment,
     clients: Mapping[tuple[str, str], list[Binding]],
     revoked: Collection[str],
+    guards: PortGuards,
 ) -> AssignmentSpec:
     mesh, module = resolution.mesh, configured_module(resolution.mesh, assignment)
     builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
@@ -268,7 +271,7 @@ def _build_assignment_spec(
         jobs=jobs,
         provides={
             contract: _build_provision_spec(
-                resolution, assignment, provision, clients.get((assignment.id, contract), [])
+                resolution, assignment, provision, clients.get((assignment.id, contract), []), guards
             )
             for contract, provision in module.provides.items()
         },
@@ -280,6 +283,7 @@ def _build_assignment_spec(
         ran_as=entry.ran_as,
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
+        guards=guards.of(assignment.id),
     )
 
 
@@ -359,13 +363,17 @@ def _build_directory_specs(
 
 
 def _build_provision_spec(
-    resolution: Resolution, assignment: Assignment, provision: Provision, clients: list[Binding]
+    resolution: Resolution,
+    assignment: Assignment,
+    provision: Provision,
+    clients: list[Binding],
+    guards: PortGuards,
 ) -> ProvisionSpec:
     provisioner = provision.provisioner
     consumers = (
         ()
         if provision.contract == "secret"
-        else tuple(_build_consumer_spec(resolution, provision, each) for each in clients)
+        else tuple(_build_consumer_spec(resolution, provision, each, guards) for each in clients)
     )
     if provisioner is None:
         return ProvisionSpec(consumers=consumers)
@@ -403,7 +411,9 @@ def _orphaned_logins(resolution: Resolution, provider: Assignment, contract: str
     }
 
 
-def _build_consumer_spec(resolution: Resolution, provision: Provision, client: Binding) -> ConsumerSpec:
+def _build_consumer_spec(
+    resolution: Resolution, provision: Provision, client: Binding, guards: PortGuards
+) -> ConsumerSpec:
     """Build the provider's entry for one consumer, with served values as the consumer sees them (B20)."""
     reader = resolution.reader
     consumer, requirement = client.consumer, client.requirement
@@ -413,7 +423,8 @@ def _build_consumer_spec(resolution: Resolution, provision: Provision, client: B
         as_=consumer_identity(client),
         node=consumer.node,
         address=resolution.mesh.nodes[consumer.node].address,
-        asks={name: _encode_holes(reader.ask(client, name)) for name in client.contract.asks},
+        asks={name: _encode_holes(value) for name, value in declared_asks(reader, client).items()},
+        guarded=guards.asked_by(client),
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves
         },

@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.json import Encoder, encode
 from msgspec.structs import astuple, replace
 
+from gitmesh.core.declare.route_spec import guarded_ports
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Module, ProviderKind, Requirement
@@ -26,6 +27,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.routes import route_options
 
 Model = TypeVar("Model", bound=Struct)
 
@@ -162,11 +164,12 @@ def digest_inputs(resolution: Resolution) -> Inputs:
             own[name].update(row)
             if name != words.get(holder.encode()):
                 links[name] |= nodes
+    by_routes = set(_coupled_by_routes(resolution))
     coupled = {name for name, each in mesh.modules.items() if _needs_all_consumers(each)}
     for name, by in {(each.consumer.node, each.by) for each in resolution.bindings.values()}:
         if provider := mesh.assignments.get(by):
             links[name].add(provider.node)
-            if provider.module in coupled:
+            if provider.module in coupled or by in by_routes:
                 links[provider.node].add(name)
     return Inputs(
         _digest_repr(_shared_inputs(resolution)),
@@ -206,6 +209,17 @@ def _data_rows(record: Record) -> Iterator[tuple[str, object]]:
     yield from ((each.node, ("kept", id_, each)) for id_, each in sorted(record.orphans.items()))
     yield from ((by, (by, each)) for by, purged in sorted(record.purged.items()) for each in purged)
     yield from (("", row) for row in (*sorted(record.purging.items()), *sorted(record.transfers.items())))
+
+
+def _coupled_by_routes(resolution: Resolution) -> Iterator[str]:
+    """Yield the edges that mount certificates, and the assignments whose guards may list consumers."""
+    reader = resolution.reader
+    for each in resolution.bindings.values():
+        if options := route_options(reader, each):
+            if "certificate" in options:
+                yield each.by
+            if guarded_ports(reader, each):
+                yield each.consumer.id
 
 
 def _needs_all_consumers(module: Module) -> bool:

@@ -163,12 +163,14 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
 
 def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
     """Refuse asks that are unknown, reserved for the operator, missing, or invalid literals."""
-    allowed = [name for name, ask in contract.asks.items() if not ask.from_operator]
+    allowed = [name for name, ask in contract.asks.items() if ask.has_default or not ask.from_operator]
     for name, tree in requirement.asks.items():
         ask = contract.asks.get(name)
-        if ask is None or ask.from_operator:
+        if ask is None or name not in allowed or (ask.from_operator and tree_references(tree)):
             only = (
-                "it can only be set in an assignment's `values`"
+                "its default cannot contain references"
+                if name in allowed
+                else "it can only be set in an assignment's `values`"
                 if ask
                 else f"the contract `{contract.name}` has no such ask"
             )

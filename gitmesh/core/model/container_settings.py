@@ -31,6 +31,7 @@ from gitmesh.core.model.mesh import (
 )
 from gitmesh.core.model.reference import Ref
 from gitmesh.core.model.refusal import At
+from gitmesh.core.model.route import implied_requirements
 
 LIMITS = ("memory", "cpus", "nofile")
 KEY_PATTERN = rf"^(?:({NAME})\.)?(env\.[A-Za-z_][A-Za-z0-9_.-]*|limits\.(?:{'|'.join(LIMITS)}))$"
@@ -155,8 +156,10 @@ def settings_of(mesh: Mesh, assignment: Assignment) -> list[Setting]:
 
 
 def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
-    """Return the assignment's module with its settings applied."""
+    """Return the assignment's module with its settings and the requirements that its routes imply."""
     module, settings = mesh.modules[assignment.module], settings_of(mesh, assignment)
+    if implied := {each.name: each for each in implied_requirements(mesh, assignment)}:
+        module = replace(module, requires=implied | dict(module.requires))
     if not settings:
         return module
     runs = {each.at: each for each in module.runs}

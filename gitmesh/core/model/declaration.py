@@ -255,6 +255,16 @@ class ConsumerSpec(Struct, frozen=True):
 
     A missing resource is then recreated only after another `fresh`.
     """
+    guarded: tuple[int, ...] = ()
+    """The consumer's ports behind protected routes that this provider may connect to."""
+
+
+class GuardSpec(Struct, frozen=True, order=True):
+    """A port behind a protected route. Only its owner lists `sources`, the addresses that may connect."""
+
+    address: str
+    port: int
+    sources: tuple[str, ...] = ()
 
 
 class AccountSpec(Struct, frozen=True):
@@ -325,6 +335,8 @@ class AssignmentSpec(Struct, frozen=True):
     """Images that migrate the data. The node records when it starts one."""
     abandoned_images: tuple[str, ...] = ()
     """Images of reverted upgrades. The node does not apply the assignment if it has started one."""
+    guards: tuple[GuardSpec, ...] = ()
+    """The guarded ports that the assignment owns, or that its providers serve to it."""
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:

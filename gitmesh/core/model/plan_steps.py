@@ -38,6 +38,8 @@ class Verb(StrEnum):
     PURGE_DATA = "purge-data"
     LEAVE_PROVIDER = "leave-provider"
     PULL_IMAGE = "pull-image"
+    GUARD_PORT = "guard-port"
+    UNGUARD_PORT = "unguard-port"
     CLOSE_PORT = "close-port"
     MOVE_PORT = "move-port"
     OPEN_PORT = "open-port"

@@ -80,6 +80,7 @@ class Code(StrEnum):
     AMBIGUOUS_PROVIDER = "ambiguous-provider"
     PROVIDER_CHANGED = "provider-changed"
     NAME_HELD = "name-held"
+    ROUTE_BAD = "route-bad"
     IDENTITY_HELD = "identity-held"
     PORT_HELD = "port-held"
     PORTS_EXHAUSTED = "ports-exhausted"

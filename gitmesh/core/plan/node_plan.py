@@ -258,6 +258,7 @@ def _assignment_steps(
         yield Step(Verb.CHANGE_IDENTITY, new.as_, (f"was {old.as_}",))
     yield from _directory_steps(before, after)
     yield from _dropped_volume_steps(before, after)
+    yield from _guard_steps(before, after)
     yield from _port_steps(before, after)
     for name in sorted(before.containers.keys() | after.containers.keys()):
         yield from _container_steps(change, name, before.containers.get(name), after.containers.get(name))
@@ -358,6 +359,15 @@ def _dropped_volume_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iter
 def _volumes_of(spec: AssignmentSpec) -> set[str]:
     mounts = (mount for each in spec.runs for mount in each.mounts.values())
     return {each.location for each in mounts if each.kind == "volume"}
+
+
+def _guard_steps(old: AssignmentSpec, new: AssignmentSpec) -> Iterator[Step]:
+    before, after = (
+        {f"{each.address}:{each.port}": each.sources for each in spec.guards} for spec in (old, new)
+    )
+    for port in differing_keys(before, after):
+        sources = tuple(f"reachable from {each}" for each in after.get(port, ()))
+        yield Step(Verb.GUARD_PORT if port in after else Verb.UNGUARD_PORT, port, sources)
 
 
 def _port_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:

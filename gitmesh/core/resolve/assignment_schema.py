@@ -14,6 +14,7 @@ from gitmesh.core.contract.json_schema import closed_object
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.container_settings import KEY_PATTERN
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
+from gitmesh.core.model.route import FORWARD_AUTH, with_sign_in
 from gitmesh.core.resolve.bindings import layered_value
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.choose import seat_of
@@ -105,6 +106,7 @@ def is_handed(requirement: Requirement) -> bool:
 
 def _section_schemas(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     requires = module.requires.values()
+    pinnable = with_sign_in(module).values() if FORWARD_AUTH in mesh.contracts else requires
     optional = [each.name for each in requires if each.optional]
     content = _with_previous_names(module, stateful_requirements(module, mesh.contracts))
     place = closed_object(
@@ -112,7 +114,7 @@ def _section_schemas(mesh: Mesh, module: Module, assignment: Assignment | None) 
     )
     sections = {
         "pins": _allow_previous_names(
-            module, closed_object("The provider of each requirement.", _pin_schemas(mesh, requires), ())
+            module, closed_object("The provider of each requirement.", _pin_schemas(mesh, pinnable), ())
         ),
         "uses": _enum_list_schema("Optional requirements to enable.", _with_previous_names(module, optional)),
         "without": _enum_list_schema(

@@ -28,6 +28,7 @@ from gitmesh.core.resolve.orphan_checks import check_older_copies, check_orphans
 from gitmesh.core.resolve.provider_changes import check_unassigned
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+from gitmesh.core.resolve.routes import check_routes
 from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.setting_checks import check_settings
@@ -203,6 +204,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_facts,
     check_environments,
     check_settings,
+    check_routes,
     # Uniqueness.
     check_names,
     check_places,

@@ -14,6 +14,7 @@ from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, ProviderOption, Refusal, RelatedPlace
+from gitmesh.core.model.route import FORWARD_AUTH
 from gitmesh.core.model.wording import closest_match
 from gitmesh.core.resolve.seats import GUARDED_SEATS, fill_seat_fixes
 
@@ -22,6 +23,7 @@ FOR_MESH = "chosen for the mesh"
 """The rule for a provider named under `choose` in mesh.yaml."""
 FOR_LABEL = "chosen for the label "
 """The rule for a `CONTRACT.LABEL` entry under `choose`. The label follows."""
+ADD_SIGN_ON = Fix("add a sign-on provider for the route's `sign-in`", "gitmesh add sso")
 
 
 class Candidates(Struct, frozen=True):
@@ -307,7 +309,9 @@ def _no_provider_refusal(
         )
         for name in sorted(providing - candidates.unfit.keys())
     )
-    if not providing:
+    if not providing and requirement.contract == FORWARD_AUTH:
+        answers = (ADD_SIGN_ON,)
+    elif not providing:
         answers = (Fix(f"no module of this mesh provides `{requirement.contract}`; add one that does"),)
     elif not answers:
         unfit = "; ".join(f"`{name}` {why}" for name, why in sorted(candidates.unfit.items()))

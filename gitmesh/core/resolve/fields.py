@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.contract.values import check_value
-from gitmesh.core.definition.reads import tree_references
+from gitmesh.core.definition.reads import literal_value, tree_references
 from gitmesh.core.model.declaration import (
     AnswerHole,
     FillableText,
@@ -186,7 +186,9 @@ class FieldReader(Struct, frozen=True):
                 pieces.append(each)
                 continue
             value = self.field(binding.consumer.id, binding.requirement.name, each.name)
-            pieces.append(url_encoded(value) if url else value)
+            ask = binding.contract.asks.get(each.name)
+            is_path = ask is not None and ask.schema.get("format") == "url-path"
+            pieces.append(url_encoded(value) if url and not is_path else value)
         return join_text(pieces)
 
     def _read_operator_ask(self, binding: Binding, ask: ContractParameter, name: str) -> Value:
@@ -194,7 +196,7 @@ class FieldReader(Struct, frozen=True):
         key = f"{requirement.name}.{name}"
         if key not in consumer.values:
             if ask.has_default:
-                return ask.default
+                return literal_value(requirement.asks[name]) if name in requirement.asks else ask.default
             raise UnreadableFieldError(missing_value_refusal(consumer, requirement, key, ask.schema))
         value = consumer.values[key]
         if refusal := value_type_refusal(

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from gitmesh.core.contract.builtin import contract_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
 from gitmesh.core.model.record import Record
+from gitmesh.core.model.route import has_options
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.ports import PortRequest
 from gitmesh.core.resolve.resolver import used_requirements
@@ -143,13 +144,14 @@ def unique_name_rules(mesh: Mesh, module: Module, others: Iterable[Assignment]) 
         (each.contract, other.values.get(key))
         for other in others
         for each in used_requirements(mesh, other)
-        if (key := _unique_key(mesh, each))
+        if (key := _unique_key(mesh, each)) and f"{each.name}.path" not in other.values
     ]
     for each in module.requires.values():
         taken = [name for contract, name in claims if contract == each.contract and isinstance(name, str)]
         if taken and (key := _unique_key(mesh, each)):
+            rule = rule_at([key], _none_of(taken, "another assignment has this name"))
             yield _if_used(
-                each, rule_at(["values", key], _none_of(taken, "another assignment has this name"))
+                each, rule_at(["values"], {"if": {"required": [f"{each.name}.path"]}, "else": rule})
             )
 
 
@@ -190,8 +192,10 @@ def _if_used(requirement: Requirement, rule: Schema) -> Schema:
 
 
 def _unique_key(mesh: Mesh, requirement: Requirement) -> str | None:
-    """Return the `values` key that must be unique, or None unless `unique` lists exactly one ask."""
+    """Return the `values` key that must be unique, or None if only a combination must be."""
     contract = mesh.contracts.get(requirement.contract) if requirement.kind is ProviderKind.MODULE else None
+    if has_options(contract) and "path" not in requirement.asks:
+        return f"{requirement.name}.name"
     return f"{requirement.name}.{contract.unique[0]}" if contract and len(contract.unique) == 1 else None
 
 

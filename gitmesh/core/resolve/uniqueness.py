@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.declaration import TextWithHoles
@@ -13,11 +14,13 @@ from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh, ProviderKind
 from gitmesh.core.model.record import DataOrigin, Record
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.route import has_options
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.ports import had_same_place
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+from gitmesh.core.resolve.routes import ask_location, route_claims
 
 
 def normalise_name(value: Json) -> Json:
@@ -36,63 +39,75 @@ def _comparable_ask(reader: FieldReader, binding: Binding, name: str) -> str:
 
 def check_names(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse duplicate `unique` asks. The newer consumer is refused, so a running one keeps its name."""
-    owners: dict[tuple[str, ...], Binding] = {}
+    owners: dict[tuple[str, ...], tuple[Binding, str]] = {}
     asking = (
         each
         for each in draft.bindings.values()
         if each.requirement.kind is ProviderKind.MODULE and each.contract.unique
     )
     for binding in sorted(asking, key=lambda each: _seniority(each, draft.record, draft.earlier)):
-        try:
-            asked = [_comparable_ask(draft.reader, binding, name) for name in binding.contract.unique]
-        except UnreadableFieldError:
-            continue
-        first = owners.setdefault((binding.contract.name, *asked), binding)
-        if first is not binding:
-            yield _name_held_refusal(binding, first, asked)
+        with suppress(UnreadableFieldError):
+            if has_options(binding.contract):
+                yield from _claim_route(draft.reader, binding, owners)
+                continue
+            contract = binding.contract
+            asked = [_comparable_ask(draft.reader, binding, name) for name in contract.unique]
+            ask = next((each for each in contract.unique if contract.asks[each].from_operator), "")
+            first = owners.setdefault((contract.name, *asked), (binding, ask))
+            if first[0] is not binding:
+                yield _name_held_refusal(binding, ask, first, f"`{' '.join(asked)}` is already used")
+
+
+def _claim_route(
+    reader: FieldReader, route: Binding, owners: dict[tuple[str, ...], tuple[Binding, str]]
+) -> Iterator[Refusal]:
+    """Add the route's addresses to `owners`, and refuse the first that is taken or overlaps a wildcard."""
+    for ask, name, path in route_claims(reader, route):
+        label, _, domain = name.partition(".")
+        if first := owners.get(("route", name, path)):
+            yield _name_held_refusal(route, ask, first, f"`{name}{path}` is already used")
+            return
+        rivals = (
+            (
+                each
+                for key, each in owners.items()
+                if (key[0], key[1].partition(".")[2], *key[2:]) == ("route", domain, path)
+            )
+            if label == "*"
+            else [owners.get(("route", f"*.{domain}", path))]
+        )
+        if first := next((each for each in rivals if each and each[0] is not route), None):
+            yield _name_held_refusal(route, ask, first, f"`{name}{path}` overlaps a name that is used")
+            return
+        owners["route", name, path] = route, ask
 
 
 def _seniority(binding: Binding, record: Record, earlier: Mesh | None) -> tuple[bool, bool, str, str]:
     """Return a sort key that puts unchanged and deployed consumers first."""
     consumer = binding.consumer
     was = None if earlier is None else earlier.assignments.get(consumer.id)
-    key = "" if was is None else _operator_key(binding) or ""
-    changed = was is None or was.values.get(key) != consumer.values.get(key)
+    keys = (
+        f"{binding.requirement.name}.{each}" for each in (*binding.contract.unique, "aliases", "redirects")
+    )
+    changed = was is None or any(was.values.get(key) != consumer.values.get(key) for key in keys)
     return changed, consumer.id not in record.assignments, consumer.id, binding.requirement.name
 
 
-def _name_held_refusal(binding: Binding, first: Binding, asked: list[str]) -> Refusal:
-    name = _operator_key(binding)
-    subject = f"{binding.consumer.id}.{binding.requirement.name}"
+def _name_held_refusal(binding: Binding, ask: str, first: tuple[Binding, str], problem: str) -> Refusal:
+    """Return the refusal for `ask`, which is empty if the operator sets none of the unique asks."""
+    key = f"{binding.requirement.name}.{ask}".rstrip(".")
     return Refusal(
         Code.NAME_HELD,
-        subject if name is None else f"{binding.consumer.id}.{name}",
-        f"`{' '.join(asked)}` is already used by {first.consumer.id}",
-        _unique_ask_location(binding).of_value(),
-        related=(RelatedPlace(_unique_ask_location(first), "already used here"),),
+        f"{binding.consumer.id}.{key}",
+        f"{problem} by {first[0].consumer.id}",
+        ask_location(binding, ask).of_value(),
+        related=(RelatedPlace(ask_location(*first), "already used here"),),
         answers=(
-            Fix("change the value for one of the two consumers")
-            if name is None
-            else value_fix(
-                binding.consumer.id,
-                name,
-                binding.contract.asks[name.partition(".")[2]].schema,
-                "set another value",
-            ),
+            value_fix(binding.consumer.id, key, binding.contract.asks[ask].schema, "set another value")
+            if ask
+            else Fix("change the value for one of the two consumers"),
         ),
     )
-
-
-def _operator_key(binding: Binding) -> str | None:
-    """Return the `values` key of the first unique ask that an operator sets, or None."""
-    asks = binding.contract.asks
-    keys = (each for each in binding.contract.unique if asks[each].from_operator)
-    return next((f"{binding.requirement.name}.{each}" for each in keys), None)
-
-
-def _unique_ask_location(binding: Binding) -> At:
-    name = _operator_key(binding)
-    return binding.requirement.at if name is None else binding.consumer.at.child("values", name)
 
 
 def check_places(draft: ResolutionDraft) -> Iterator[Refusal]:

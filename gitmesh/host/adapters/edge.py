@@ -1,8 +1,8 @@
 """The Caddy adapter: routes each consumer's public name to its port through Caddy's admin API.
 
 Any change reloads Caddy's whole configuration and affects every site, so changes are sent as one request and
-open streams survive it. Unmanaged configuration is kept. Caddy obtains certificates automatically, and routes
-have no secret.
+open streams survive it. Unmanaged configuration is kept. Caddy obtains certificates automatically, unless a
+route names a file in its container.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from typing import Any, TypeVar
 
 from cryptography import x509
 
-from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.fsops import RootDir
@@ -45,47 +44,19 @@ from gitmesh.host.adapters.edge_routes import (
     with_routes,
     without_delay,
 )
+from gitmesh.host.adapters.edge_site import build_route, served_names
 from gitmesh.host.adapters.http_api import request_json
 from gitmesh.trust.secret import Secret
 
 RESPONSE_TIMEOUT_SECONDS = 30.0
 """Caddy responds only once the new configuration is running."""
 
-HOLD_SECONDS = 60
-"""How long a request waits for a service that is down before it fails, as with nginx's default timeouts."""
-
 _T = TypeVar("_T")
 _TRIES = 5
 """The number of attempts after a concurrent configuration change or a dropped connection."""
 _PRECONDITION_FAILED = 412
 """The HTTP status for a configuration that changed since it was read."""
-_STREAM_GRACE_PERIOD = "24h"
 _UNREADABLE_CERTIFICATE = re.compile(r"(\S+): caching certificate")
-_UPSTREAM = re.compile(r"([a-z0-9.-]+):([0-9]{1,5})", re.ASCII)
-_NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", re.ASCII)
-
-_TRANSPORTS: dict[str, dict[str, Json]] = {
-    "http": {},
-    # A private address has no trusted certificate, so the connection is encrypted but not verified. Caddy
-    # 2.11 and later would send that address as Host instead of the requested name.
-    "https": {
-        "transport": {"tls": {"insecure_skip_verify": True}},
-        "headers": {"request": {"set": {"Host": ["{http.request.hostport}"]}}},
-    },
-    "h2c": {"transport": {"versions": ["h2c", "2"]}},
-}
-
-_KEEP_SMALL_BODY: Json = {
-    "handler": "subroute",
-    "routes": [
-        {
-            "match": [{"header_regexp": {"Content-Length": {"pattern": "^[0-9]{1,5}$"}}}],
-            "handle": [{"handler": "vars", "gitmesh_body": "{http.request.body}"}],
-        }
-    ],
-}
-"""Older Caddy versions close a request's body after a failed connection attempt. Reading this placeholder
-replaces the body with a copy in memory, which survives. Larger bodies and streams are not copied."""
 
 
 class CaddyEdge:
@@ -122,9 +93,13 @@ class CaddyEdge:
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or update the consumer's route. It has no answers: the mesh derives every field."""
-        route = build_route(backend, consumer)
         is_new = consumer.as_ not in route_owners(self._read_config(backend)[0])
-        self._update_routes(backend, {consumer.as_: route}, ())
+        try:
+            self._update_routes(backend, {consumer.as_: build_route(backend, consumer)}, ())
+        except RejectedError:
+            if consumer.asks.get("sign-in") or consumer.asks.get("allow"):
+                self.remove(backend, consumer)  # the previous route may admit more visitors
+            raise
         return EnsureResult(made=is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
@@ -195,13 +170,16 @@ class CaddyEdge:
         return _retry(attempt_request, BackendDownError)
 
     def _check_certificate(self, backend: Backend, port: int, consumer: Consumer) -> None:
-        """Check through a TLS handshake that Caddy serves a current certificate for the consumer."""
-        name, port = canonical_hostname(str(consumer.asks["name"])), backend.ports.get(port, port)
+        """Check through TLS handshakes that Caddy serves a current certificate for each of the names."""
+        for name in served_names(consumer, "name", "aliases", "redirects"):
+            self._check_name(backend, backend.ports.get(port, port), name)
+
+    def _check_name(self, backend: Backend, port: int, name: str) -> None:
 
         def certificate() -> x509.Certificate:
             with (
                 socket.create_connection((backend.address or "127.0.0.1", port), self._limit) as plain,
-                _TLS_CONTEXT.wrap_socket(plain, server_hostname=name) as visit,
+                _TLS_CONTEXT.wrap_socket(plain, server_hostname=name.replace("*", "wildcard")) as visit,
             ):
                 return x509.load_der_x509_certificate(visit.getpeercert(binary_form=True) or b"")
 
@@ -284,41 +262,3 @@ def _fix_hint(message: str) -> str:
             "data directory"
         )
     return ""
-
-
-def build_route(backend: Backend, consumer: Consumer) -> dict[str, Json]:
-    """Return the consumer's route in Caddy's format, without an ID. Raises `RejectedError`.
-
-    The route must point to the consumer's own node. Otherwise a module could expose any port that Caddy
-    reaches, including the admin API.
-    """
-    name, upstream = canonical_hostname(str(consumer.asks.get("name", ""))), consumer.asks.get("upstream")
-    found = _UPSTREAM.fullmatch(upstream) if isinstance(upstream, str) else None
-    if found is None or not _NAME.fullmatch(name):
-        raise RejectedError(
-            f"{consumer.to}: a route needs `name` (a public host name) and `upstream` (an address and port)"
-        )
-    host, port = found.groups()
-    if backend.hosts.get(host, host) != consumer.address:
-        raise RejectedError(
-            f"{consumer.to}: `upstream` is {host}, but a route must point to the consumer's own machine"
-        )
-    scheme = consumer.asks.get("scheme", "http")
-    if not isinstance(scheme, str) or scheme not in _TRANSPORTS:
-        raise RejectedError(f"{consumer.to}: `scheme` must be one of {', '.join(_TRANSPORTS)}")
-    at = f"[{consumer.address}]" if ":" in consumer.address else consumer.address
-    proxy = {
-        "handler": "reverse_proxy",
-        "upstreams": [{"dial": f"{at}:{port}"}],
-        **_TRANSPORTS[scheme],
-        # Packets to a container that was just removed are dropped, and only a new connection gets through.
-        "transport": {"protocol": "http", "dial_timeout": "2s", **_TRANSPORTS[scheme].get("transport", {})},
-        # Caddy retries any request that failed to connect. After connecting, it retries only `retry_match`.
-        "load_balancing": {
-            "try_duration": f"{HOLD_SECONDS}s",
-            "try_interval": "250ms",
-            "retry_match": [{"method": ["GET", "HEAD", "OPTIONS"]}],
-        },
-        STREAM_CLOSE_DELAY: _STREAM_GRACE_PERIOD,
-    }
-    return {"match": [{"host": [name]}], "handle": [_KEEP_SMALL_BODY, proxy], "terminal": True}

@@ -22,6 +22,8 @@ OWN_SERVER = "gitmesh"
 """The server that is added if no server listens on all addresses."""
 STREAM_CLOSE_DELAY = "stream_close_delay"
 """The setting for how long streams survive a reload, supported since Caddy 2.7."""
+CERTIFICATE = "gitmesh_certificate"
+"""The variable in a route's first handler that names its certificate file, and the tag of such files."""
 
 
 def route_owners(config: Any) -> frozenset[str]:
@@ -64,7 +66,8 @@ def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, r
             # Before 2.7, Caddy cannot serve HTTP/3 on both the wildcard and a specific address.
             server["protocols"] = ["h1", "h2"]
         main_server, hosts[OWN_SERVER] = OWN_SERVER, [""]
-        config = _with_server(config, server)
+        config = config or {}
+        _create_object(config, "apps", "http", "servers")[OWN_SERVER] = server
     for name, found in _servers(config).items():
         suffix = "" if name == main_server else f".{name}"  # IDs must be unique
         reached = not all(map(_is_loopback, hosts[name]))
@@ -72,17 +75,35 @@ def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, r
         before = found.get("routes") or []
         desired = {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}
         after = [*_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite)]
+        after.sort(key=_path_length, reverse=True)  # Caddy uses the first match
         if after != before:
             found["routes"] = after
+    _load_certificates(config)
     return config
 
 
-def without_delay(route: Mapping[str, Json]) -> dict[str, Any]:
-    """Return a copy of `route` without `STREAM_CLOSE_DELAY`, for Caddy before 2.7."""
-    bare: dict[str, Any] = copy.deepcopy(dict(route))
-    for each in bare.get("handle") or ():
-        each.pop(STREAM_CLOSE_DELAY, None)
-    return bare
+def _path_length(route: Mapping[str, Any]) -> int:
+    """Return the length of a managed route's path, or 0, which keeps other routes in their order."""
+    match = route.get("match") if _route_owner(route) else None
+    return len((match[0].get("path") or [""])[0]) if match else 0
+
+
+def _load_certificates(config: Any) -> None:
+    """Make `config` load exactly the certificate files that its routes name, besides unmanaged files."""
+    routes = (each for server in _servers(config).values() for each in server.get("routes") or ())
+    files = {file for each in routes if (file := (each.get("handle") or [{}])[0].get(CERTIFICATE))}
+    before = _nested_object(config, "apps", "tls", "certificates").get("load_files") or []
+    after = [each for each in before if each.get("tags") != [CERTIFICATE]]
+    after += [{"certificate": each, "key": each, "tags": [CERTIFICATE]} for each in sorted(files)]
+    if after != before:
+        _create_object(config, "apps", "tls", "certificates")["load_files"] = after
+
+
+def without_delay(route: Json) -> Json:
+    """Return a copy of `route` without `STREAM_CLOSE_DELAY` at any depth, for Caddy before 2.7."""
+    if isinstance(route, dict):
+        return {key: without_delay(each) for key, each in route.items() if key != STREAM_CLOSE_DELAY}
+    return [*map(without_delay, route)] if isinstance(route, list) else route
 
 
 def _merge_routes(
@@ -98,7 +119,9 @@ def _merge_routes(
     for each in before:
         wanted = desired.get(each.get("@id"))
         if wanted is not None:
-            yield wanted if rewrite or without_delay(each) != without_delay(wanted) else each
+            yield (
+                wanted if rewrite or each == wanted or without_delay(each) != without_delay(wanted) else each
+            )
         elif _route_owner(each) not in ours:
             yield each
 
@@ -142,10 +165,8 @@ def _nested_object(config: Any, *path: str) -> dict[str, Any]:
     return config or {}
 
 
-def _with_server(config: Any, server: Mapping[str, Json]) -> Any:
-    """Add gitmesh's own server and any missing parent objects to `config`, and return it."""
-    config = inner = config or {}
-    for name in ("apps", "http", "servers"):
-        inner[name] = inner = inner.get(name) or {}
-    inner[OWN_SERVER] = server
+def _create_object(config: Any, *path: str) -> Any:
+    """Return the object at `path`, adding it and its parents to `config` if they are missing."""
+    for name in path:
+        config[name] = config = config.get(name) or {}
     return config

@@ -27,6 +27,7 @@ from gitmesh.core.model.mesh import (
     ValueLayers,
 )
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.route import with_sign_in
 from gitmesh.core.model.wording import closest_match
 
 PLACED = ("directory", "access", "device", "port")
@@ -233,7 +234,7 @@ def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterato
     """Yield refusals for pins on requirements that do not exist or cannot be pinned."""
     for name in assignment.pins:
         at = assignment.at.child("pins", name)
-        requirement = module.requires.get(name)
+        requirement = module.requires.get(name) or with_sign_in(module).get(name)
         if requirement is None:
             pinned = [each.name for each in module.requires.values() if _pin_fault(each) is None]
             unknown = _unknown_name_refusal(

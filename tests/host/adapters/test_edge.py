@@ -27,8 +27,9 @@ from msgspec.structs import replace
 from gitmesh.assets import asset
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
 from gitmesh.host.adapters.base import Backend, Consumer, NotReadyError, RejectedError
-from gitmesh.host.adapters.edge import CaddyEdge, build_route
+from gitmesh.host.adapters.edge import CaddyEdge
 from gitmesh.host.adapters.edge_routes import route_owners, with_routes
+from gitmesh.host.adapters.edge_site import build_route
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.provision import PreviousProvision, provide
@@ -86,7 +87,7 @@ def test_route_is_rendered_as_caddy_config() -> None:
     assert build_route(BACKEND, consumer_with(name="Git.Exämple.ORG.")) == {
         "match": [{"host": ["git.xn--exmple-cua.org"]}],
         "handle": [
-            ANY,
+            *[ANY] * 3,
             {
                 "handler": "reverse_proxy",
                 "upstreams": [{"dial": "10.7.0.11:31004"}],

@@ -15,7 +15,7 @@ from http.client import HTTPConnection, parse_headers
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.host.adapters import edge
+from gitmesh.host.adapters import edge_site
 from gitmesh.host.runtimes.port_forwarding import reset_stranded_connections
 from tests.host.adapters.test_edge import admin_request
 from tests.host.server_benches import EdgeBench
@@ -130,7 +130,7 @@ def test_route_holds_requests_for_a_minute(site: Site) -> None:
 
 def test_older_route_gains_a_bounded_hold(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     admin_request(site.bench, "DELETE", f"/id/gitmesh-{site.app.as_}/handle/1/load_balancing")
-    monkeypatch.setattr(edge, "HOLD_SECONDS", 1)
+    monkeypatch.setattr(edge_site, "HOLD_SECONDS", 1)
     site.route()
     status = site.send("GET")
     assert not wait([status], 0.3).done

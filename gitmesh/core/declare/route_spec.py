@@ -1,0 +1,103 @@
+"""Declare the options of routes to the edge, and the ports that nodes must guard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from gitmesh.core.definition.reads import tree_references
+from gitmesh.core.model.declaration import GuardSpec, SecretHole, TextWithHoles
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import Json, ProviderKind, Tree
+from gitmesh.core.model.route import (
+    OPTIONS,
+    SIGN_IN_SERVER,
+    certificate_requirement,
+    has_options,
+    sign_in_requirement,
+)
+from gitmesh.core.resolve.bindings import Binding, consumer_identity
+from gitmesh.core.resolve.fields import FieldReader
+from gitmesh.core.resolve.routes import route_options
+
+
+def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:
+    """Return a consumer's asks for its provider. A route omits the options that it does not use."""
+    omitted = OPTIONS if has_options(client.contract) else ()
+    asks = {name: reader.ask(client, name) for name in client.contract.asks if name not in omitted}
+    options = route_options(reader, client)
+    if "sign-in" in options:
+        key = client.consumer.id, sign_in_requirement(client.requirement).name
+        options[SIGN_IN_SERVER] = {"by": reader.bindings[key].by, "address": reader.field(*key, "address")}
+    if "certificate" in options:
+        options["certificate"] = _certificate_path(client)
+    return asks | options
+
+
+def certificate_files(reader: FieldReader, routes: Iterable[Binding]) -> dict[str, TextWithHoles]:
+    """Return the operators' certificates with their keys, by path in the edge's container."""
+    return {
+        _certificate_path(each): TextWithHoles(
+            (SecretHole(f"{each.consumer.id}.{certificate_requirement(each.requirement).name}"),)
+        )
+        for each in routes
+        if "certificate" in route_options(reader, each)
+    }
+
+
+def _certificate_path(route: Binding) -> str:
+    return f"/run/secrets/{consumer_identity(route)}.pem"
+
+
+def guarded_ports(reader: FieldReader, binding: Binding) -> set[int]:
+    """Return the ports behind a route that has sign-in or an allow-list; otherwise none."""
+    options = route_options(reader, binding)
+    if "sign-in" not in options and "allow" not in options:
+        return set()
+    upstreams = (reader.ask(binding, "upstream"), *options.get("paths", {}).values())
+    return {int(each.rpartition(":")[2]) for each in upstreams}
+
+
+class PortGuards:
+    """The guarded ports of a mesh. A port is open to the assignments that a contract passes it to."""
+
+    def __init__(self, reader: FieldReader) -> None:
+        self._reader = reader
+        self._sources: dict[str, dict[int, set[str]]] = {}
+        self._served: dict[str, set[GuardSpec]] = {}
+        mesh = reader.mesh
+        provided = [each for each in reader.bindings.values() if each.requirement.kind is ProviderKind.MODULE]
+        for each in provided:
+            for port in guarded_ports(reader, each):
+                self._sources.setdefault(each.consumer.id, {})[port] = set()
+        for each in provided:
+            for port in self.asked_by(each):
+                self._sources[each.consumer.id][port].add(self._address(each.by))
+            if each.by in self._sources:
+                serves = mesh.modules[mesh.assignments[each.by].module].provides[each.contract.name].serves
+                for port in self._ports_in(each.by, serves):
+                    self._sources[each.by][port].add(self._address(each.consumer.id))
+                    self._served.setdefault(each.consumer.id, set()).add(
+                        GuardSpec(self._address(each.by), port)
+                    )
+
+    def asked_by(self, client: Binding) -> tuple[int, ...]:
+        """Return the consumer's guarded ports that its provider may connect to."""
+        if client.consumer.id not in self._sources:
+            return ()
+        passed = self._ports_in(client.consumer.id, client.requirement.asks)
+        return tuple(sorted({*passed, *guarded_ports(self._reader, client)}))
+
+    def of(self, id_: str) -> tuple[GuardSpec, ...]:
+        """Return the assignment's own guarded ports, and those that its providers serve to it."""
+        own = self._sources.get(id_, {}).items()
+        guards = (GuardSpec(self._address(id_), port, tuple(sorted(sources))) for port, sources in own)
+        return tuple(sorted((*guards, *self._served.get(id_, ()))))
+
+    def _ports_in(self, owner: str, texts: Mapping[str, Tree]) -> Iterator[int]:
+        for read in tree_references(texts):
+            binding = self._reader.bindings.get((owner, read.requirement))
+            if binding and read.field != "host" and binding.fields.get("port") in self._sources[owner]:
+                yield binding.fields["port"]
+
+    def _address(self, id_: str) -> str:
+        return self._reader.mesh.nodes[node_of(id_)].address

@@ -1,0 +1,90 @@
+"""Read the options of routes, and refuse those that could not be enforced."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import PurePosixPath
+
+from gitmesh.core.model.format_versions import V0_3, can_read, release_needed
+from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal
+from gitmesh.core.model.route import FORWARD_AUTH, OPTIONS, has_options, implied_requirements
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.choose import ADD_SIGN_ON
+from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+
+def route_options(reader: FieldReader, route: Binding) -> dict[str, Json]:
+    """Return the options in use; none if the binding is not a route. Raises `UnreadableFieldError`."""
+    if not has_options(route.contract):
+        return {}
+    written = {*route.requirement.asks, *(key.partition(".")[2] for key in route.consumer.values)}
+    return {
+        name: value
+        for name, ask in route.contract.asks.items()
+        if (name in written or ask.default) and name in OPTIONS and (value := reader.ask(route, name))
+    }
+
+
+def route_claims(reader: FieldReader, route: Binding) -> Iterator[tuple[str, str, str]]:
+    """Yield (ask, host name, path) for each address that the route serves. Raises `UnreadableFieldError`."""
+    options = route_options(reader, route)
+    # Another route at a parent of one of `paths` would hide it.
+    inner = (each for path in map(PurePosixPath, options.get("paths", ())) for each in (path, *path.parents))
+    paths = {f"{options.get('path', '')}{each}".rstrip("/").lower() for each in ("", *inner)}
+    names = [("name", reader.ask(route, "name"))]
+    names += [(ask, each) for ask in ("aliases", "redirects") for each in options.get(ask, ())]
+    return ((ask, canonical_hostname(name), path) for ask, name in names for path in sorted(paths))
+
+
+def ask_location(binding: Binding, ask: str) -> At:
+    """Return where the assignment, or else its module, sets an ask."""
+    key = f"{binding.requirement.name}.{ask}"
+    if key in binding.consumer.values:
+        return binding.consumer.at.child("values", key)
+    return binding.requirement.at.child(ask) if ask in binding.requirement.asks else binding.requirement.at
+
+
+def check_routes(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse options that the nodes or the provider would ignore, or that lack another setting."""
+    for route in draft.bindings.values():
+        try:
+            options = route_options(draft.reader, route)
+        except UnreadableFieldError:
+            continue
+        if not options:
+            continue
+        subject, first = f"{route.consumer.id}.{route.requirement.name}", next(iter(options))
+        if not can_read(draft.formats, V0_3):
+            at = ask_location(route, first)
+            yield release_needed(subject, f"the route uses `{first}`", at, draft.mesh.gitmesh, V0_3)
+        for code, ask, message, fix in _option_problems(draft, route, options):
+            yield Refusal(code, f"{subject}.{ask}", message, ask_location(route, ask), answers=(fix,))
+
+
+def _option_problems(
+    draft: ResolutionDraft, route: Binding, options: Mapping[str, Json]
+) -> Iterator[tuple[Code, str, str, Fix]]:
+    mesh, name = draft.mesh, route.requirement.name
+    set_command = f"gitmesh set {route.consumer.id} {name}"
+    provisioner = mesh.modules[mesh.assignments[route.by].module].provides["route"].provisioner
+    if provisioner is None or provisioner.adapter != "edge":
+        ask = next(iter(options))
+        fix = Fix("use a provider with the adapter `edge`, such as caddy")
+        yield Code.ROUTE_BAD, ask, f"{route.by} cannot apply `{ask}`", fix
+    if "sign-in" in options and FORWARD_AUTH not in mesh.contracts and not mesh.broken:
+        yield Code.NO_PROVIDER, "sign-in", f"no assignment provides `{FORWARD_AUTH}`", ADD_SIGN_ON
+    if "groups" in options and "sign-in" not in options:
+        fix = Fix("require sign-in, or set `groups` to []", f"{set_command}.sign-in true")
+        yield Code.ROUTE_BAD, "groups", "the route admits everyone, because `groups` needs `sign-in`", fix
+    for ask in () if "certificate" in options else ("aliases", "redirects"):
+        for wildcard in [each for each in options.get(ask, ()) if each.startswith("*")][:1]:
+            fix = Fix("supply your own certificate and key", f"{set_command}.certificate --secret < FILE")
+            yield Code.ROUTE_BAD, ask, f"the wildcard `{wildcard}` cannot get an automatic certificate", fix
+    for each in implied_requirements(mesh, route.consumer):
+        ask = each.name.removeprefix(f"{name}-")
+        if ask in options and each.name in mesh.modules[route.consumer.module].requires:
+            fix = Fix(f"rename the module's requirement `{each.name}`")
+            yield Code.ROUTE_BAD, ask, f"`{ask}` needs the requirement name `{each.name}`", fix

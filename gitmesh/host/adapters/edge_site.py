@@ -1,0 +1,155 @@
+"""Translates a consumer's asks into one Caddy route. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from ipaddress import ip_network
+
+from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.route import SIGN_IN_SERVER
+from gitmesh.host.adapters import edge_sign_in
+from gitmesh.host.adapters.base import Backend, Consumer, RejectedError
+from gitmesh.host.adapters.edge_routes import CERTIFICATE, STREAM_CLOSE_DELAY
+
+HOLD_SECONDS = 60
+"""How long a request waits for a service that is down before it fails, as with nginx's default timeouts."""
+
+_STREAM_GRACE_PERIOD = "24h"
+_UPSTREAM = re.compile(r"([a-z0-9.-]+):([0-9]{1,5})", re.ASCII)
+_NAME = re.compile(r"(\*\.)?[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", re.ASCII)
+
+_TRANSPORTS: dict[str, dict[str, Json]] = {
+    "http": {},
+    # A private address has no trusted certificate, so the connection is encrypted but not verified. Caddy
+    # 2.11 and later would send that address as Host instead of the requested name.
+    "https": {
+        "transport": {"tls": {"insecure_skip_verify": True}},
+        "headers": {"request": {"set": {"Host": ["{http.request.hostport}"]}}},
+    },
+    "h2c": {"transport": {"versions": ["h2c", "2"]}},
+}
+
+_KEEP_SMALL_BODY: Json = {
+    "handler": "subroute",
+    "routes": [
+        {
+            "match": [{"header_regexp": {"Content-Length": {"pattern": "^[0-9]{1,5}$"}}}],
+            "handle": [{"handler": "vars", "gitmesh_body": "{http.request.body}"}],
+        }
+    ],
+}
+"""Older Caddy versions close a request's body after a failed connection attempt. Reading this placeholder
+replaces the body with a copy in memory, which survives. Larger bodies and streams are not copied."""
+
+
+def served_names(consumer: Consumer, *asks: str) -> list[str]:
+    """Return the host names under `asks`. Raises `RejectedError`."""
+    lists = {**consumer.asks, "name": [consumer.asks.get("name", "")]}
+    names = [canonical_hostname(str(each)) for ask in asks for each in lists.get(ask, ())]
+    if not all(map(_NAME.fullmatch, names)):
+        raise RejectedError(f"{consumer.to}: each name of a route must be a public host name")
+    return names
+
+
+def build_route(backend: Backend, consumer: Consumer) -> dict[str, Json]:
+    """Return the consumer's route in Caddy's format, without an ID. Raises `RejectedError`."""
+    asks = consumer.asks
+    match: dict[str, Json] = {"host": served_names(consumer, "name", "aliases", "redirects")}
+    if path := asks.get("path"):
+        match["path"] = [*_at_or_below(path), *([edge_sign_in.PAGES] if asks.get("sign-in") else ())]
+    inner = [
+        {
+            "match": [{"path": _at_or_below(f"{path or ''}{prefix}")}],
+            "handle": _forward(backend, consumer, to),
+        }
+        for prefix, to in sorted(asks.get("paths", {}).items(), reverse=True)
+    ]
+    steps = [*_access_steps(backend, consumer), *inner]
+    handlers = [
+        *([{"handler": "vars", CERTIFICATE: asks["certificate"]}] if asks.get("certificate") else ()),
+        edge_sign_in.REMOVE_IDENTITY,
+        _KEEP_SMALL_BODY,  # after the sign-in check, which copies the request, it would empty the body
+        *([{"handler": "subroute", "routes": steps}] if steps else ()),
+        *_forward(backend, consumer, asks.get("upstream")),
+    ]
+    return {"match": [match], "handle": handlers, "terminal": True}
+
+
+def _access_steps(backend: Backend, consumer: Consumer) -> Iterator[Json]:
+    """Yield the subroutes that may answer a request instead of the service, in order."""
+    asks = consumer.asks
+    if redirected := served_names(consumer, "redirects"):
+        own = [each for each in served_names(consumer, "name", "aliases") if "*" not in each]
+        location = {"Location": [f"https://{own[0]}{{http.request.uri}}"]}
+        yield {
+            "match": [{"host": redirected, "not": [{"host": own}]}],
+            "handle": [{"handler": "static_response", "status_code": 308, "headers": location}],
+        }
+    server = _sign_in_address(backend, consumer) if asks.get("sign-in") else None
+    if server:
+        # Routes that share a name also share these pages, so no single allow-list applies to them.
+        yield edge_sign_in.pages_route(server)
+    if allowed := asks.get("allow"):
+        yield {
+            "match": [{"not": [{"remote_ip": {"ranges": [str(ip_network(each)) for each in allowed]}}]}],
+            "handle": [{"handler": "static_response", "status_code": 403}],
+        }
+    if server:
+        public = [asks.get("path", "") + each for each in asks.get("public-paths", ())]
+        yield edge_sign_in.check_route(server, asks.get("groups", ()), public)
+
+
+def _sign_in_address(backend: Backend, consumer: Consumer) -> str:
+    found = _UPSTREAM.fullmatch(consumer.asks.get(SIGN_IN_SERVER, {}).get("address", ""))
+    if found is None:
+        raise RejectedError(f"{consumer.to}: `sign-in` needs the address of a sign-in server")
+    return _join_address(backend.hosts.get(found[1], found[1]), found[2])
+
+
+def _forward(backend: Backend, consumer: Consumer, upstream: Json) -> list[Json]:
+    prefix = consumer.asks.get("strip-path") and consumer.asks.get("path")
+    strip = [{"handler": "rewrite", "strip_path_prefix": prefix}] if prefix else []
+    return [*strip, edge_sign_in.REMOVE_SESSION, _proxy(backend, consumer, upstream)]
+
+
+def _proxy(backend: Backend, consumer: Consumer, upstream: Json) -> Json:
+    """Return the handler that passes requests to `upstream`.
+
+    It must be on the consumer's own node. Otherwise a module could expose any port that Caddy reaches,
+    including the admin API.
+    """
+    found = _UPSTREAM.fullmatch(upstream) if isinstance(upstream, str) else None
+    if found is None:
+        raise RejectedError(f"{consumer.to}: a route needs `upstream` (an address and port)")
+    host, port = found.groups()
+    if backend.hosts.get(host, host) != consumer.address:
+        raise RejectedError(
+            f"{consumer.to}: `upstream` is {host}, but a route must point to the consumer's own machine"
+        )
+    scheme = consumer.asks.get("scheme", "http")
+    if not isinstance(scheme, str) or scheme not in _TRANSPORTS:
+        raise RejectedError(f"{consumer.to}: `scheme` must be one of {', '.join(_TRANSPORTS)}")
+    return {
+        "handler": "reverse_proxy",
+        "upstreams": [{"dial": _join_address(consumer.address, port)}],
+        **_TRANSPORTS[scheme],
+        # Packets to a container that was just removed are dropped, and only a new connection gets through.
+        "transport": {"protocol": "http", "dial_timeout": "2s", **_TRANSPORTS[scheme].get("transport", {})},
+        # Caddy retries any request that failed to connect. After connecting, it retries only `retry_match`.
+        "load_balancing": {
+            "try_duration": f"{HOLD_SECONDS}s",
+            "try_interval": "250ms",
+            "retry_match": [{"method": ["GET", "HEAD", "OPTIONS"]}],
+        },
+        STREAM_CLOSE_DELAY: _STREAM_GRACE_PERIOD,
+    }
+
+
+def _at_or_below(path: str) -> list[str]:
+    return [path, f"{path}/*"]
+
+
+def _join_address(host: str, port: str) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
