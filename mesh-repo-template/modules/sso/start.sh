@@ -18,9 +18,8 @@ configure() {
 
 # Usage: api METHOD PATH BODY
 api() {
-    curl --silent --show-error --fail --output /dev/null --retry 60 --retry-delay 1 --retry-connrefused \
-        --config - --request "$1" --json "$3" "http://127.0.0.1:3001/api/v1/$2" \
-        <<< "header = \"Authorization: token $token\""
+    curl --silent --show-error --fail --output /dev/null --config - --request "$1" --json "$3" \
+        "http://127.0.0.1:3001/api/v1/$2" <<< "header = \"Authorization: token $token\""
 }
 
 # The database gets its final name only when it is complete, so an interrupted first start is repeated.
@@ -33,6 +32,7 @@ if [ ! -e "$database" ]; then
     # The command line accepts a password only as an argument, which other processes can read.
     token=$("${gitea[@]}" admin user generate-access-token --username admin --scopes all --raw)
     "${gitea[@]}" web &
+    curl --silent --output /dev/null --retry 100 --retry-delay 1 --retry-connrefused http://127.0.0.1:3001
     api PATCH admin/users/admin @/run/secrets/admin.json
     api POST orgs '{"username": "group", "visibility": "private"}'
     kill $!

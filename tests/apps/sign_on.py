@@ -1,0 +1,42 @@
+"""Manage users and groups of the `sso` module through its web pages, and sign in over HTTP."""
+
+from __future__ import annotations
+
+from requests import Response
+
+from tests.apps.app import App
+from tests.apps.browser import Browser, checked
+
+MODULES = ("sso",)
+USER, PASSWORD = "alice", "correct-horse-battery"
+
+
+def authenticate(browser: Browser, page: Response, user: str = USER, password: str = PASSWORD) -> Response:
+    """Complete the provider's sign-in `page`, and return the page that follows its redirects."""
+    return browser.submit(checked(page), user_name=user, password=password)
+
+
+def open_session(provider: App, user: str = "admin") -> Browser:
+    """Return a browser that is signed in to the provider."""
+    browser = provider.browser()
+    password = provider.password if user == "admin" else PASSWORD
+    assert authenticate(browser, browser.get("/user/login"), user, password).url == f"{provider.url}/"
+    return browser
+
+
+def post(browser: Browser, path: str, **fields: str) -> Response:
+    """Post fields to a Gitea with its CSRF token, whether or not a page offers such a form."""
+    token = browser.get("/user/settings").text.partition('name="_csrf" value="')[2].partition('"')[0]
+    assert token
+    return browser.post(path, data={"_csrf": token, **fields})
+
+
+def create_user(provider: App, name: str = USER, team: str = "") -> None:
+    """Create the user NAME@example.org unless it exists, and add it to the group `group:TEAM`."""
+    admin = open_session(provider)
+    account = {"user_name": name, "email": f"{name}@example.org", "password": PASSWORD}
+    checked(post(admin, "/-/admin/users/new", login_type="0-0", **account))
+    checked(admin.get(f"/{name}"))
+    if team:
+        checked(post(admin, "/org/group/teams/new", team_name=team, permission="read", unit_1="1"))
+        checked(post(admin, f"/org/group/teams/{team}/action/add", uname=name))
