@@ -14,15 +14,16 @@ asks:
     additionalProperties: {type: string, pattern: '[a-z0-9.-]+:[0-9]+'}
     default: {}
   # A module may set defaults for these options: see docs/how-to/routes.md.
-  aliases:      {type: array, items: {type: string, format: host-pattern}, default: [], from: operator}
-  redirects:    {type: array, items: {type: string, format: host-pattern}, default: [], from: operator}
-  path:         {type: string, format: url-path, default: '', from: operator}
-  strip-path:   {type: boolean, default: false, from: operator}
-  certificate:  {type: string, default: '', from: operator}
-  sign-in:      {type: boolean, default: false, from: operator}
-  groups:       {type: array, items: {type: string, pattern: '[^,]+'}, default: [], from: operator}
-  public-paths: {type: array, items: {type: string, format: url-path, minLength: 2}, default: [], from: operator}
-  allow:        {type: array, items: {type: string, format: ip-range}, default: [], from: operator}
+  aliases:       {type: array, items: {type: string, format: host-pattern}, default: [], from: operator}
+  redirects:     {type: array, items: {type: string, format: host-pattern}, default: [], from: operator}
+  path:          {type: string, format: url-path, default: '', from: operator}
+  strip-path:    {type: boolean, default: false, from: operator}
+  certificate:   {type: string, default: '', from: operator}
+  sign-in:       {type: boolean, default: false, from: operator}
+  groups:        {type: array, items: {type: string, pattern: '[^,]+'}, default: [], from: operator}
+  public-paths:  {type: array, items: {type: string, format: url-path, minLength: 2}, default: [], from: operator}
+  private-paths: {type: array, items: {type: string, format: url-path, minLength: 2}, default: [], from: operator}
+  allow:         {type: array, items: {type: string, format: ip-range}, default: [], from: operator}
 fields:
   url:   {type: string, format: uri, derived: 'https://{name}{path}'}
   proxy: {type: string}

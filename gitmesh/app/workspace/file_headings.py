@@ -58,7 +58,7 @@ def _value_headings(mesh: Mesh, module: Module) -> dict[str, str]:
     for key, schema in value_schemas(mesh, module).items():
         name, _, ask = key.partition(".")
         if ask in OPTIONS and module.requires[name].contract == "route":
-            continue  # nine rarely used headings would bury the others
+            continue  # so many rarely used headings would bury the others
         handed = is_handed(module.requires[name])
         kind = schema.get("format") or schema.get("type")
         found[key] = "name of a handed secret" if handed else kind if isinstance(kind, str) else "value"

@@ -66,8 +66,8 @@ def set_value(
     such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects a string, VALUE is
     parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list with commas.
 
-    A route such as `web` also has the parameters sign-in, groups, public-paths, allow, aliases, redirects,
-    path, strip-path and certificate.
+    A route such as `web` also has the parameters sign-in, groups, public-paths, private-paths, allow,
+    aliases, redirects, path, strip-path and certificate.
 
     The KEY `env.NAME` sets an environment variable to the literal VALUE, unless the module fills it from a
     requirement. `limits.memory`, `limits.cpus` and `limits.nofile` set resource limits. These keys apply to

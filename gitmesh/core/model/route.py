@@ -11,7 +11,7 @@ from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Module, Pr
 
 OPTIONS = frozenset((
     "aliases", "redirects", "path", "strip-path", "paths", "certificate", "sign-in", "groups", "public-paths",
-    "allow",
+    "private-paths", "allow",
 ))  # fmt: skip
 FORWARD_AUTH = "forward-auth"
 SIGN_IN_SERVER = "sign-in-server"

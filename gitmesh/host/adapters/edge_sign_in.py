@@ -46,16 +46,21 @@ def pages_route(server: str) -> Json:
 
 def check_route(server: str, groups: Sequence[str], public: Sequence[str]) -> Json:
     """Return the subroute that lets a request continue only if it is `public` or the server accepts it."""
-    admit: list[Json] = [{"handle": [{"handler": "copy_response_headers", "include": ["Set-Cookie"]}]}]
-    for name, source in _IDENTITY.items():
-        value = f"{{http.reverse_proxy.header.X-Auth-Request-{source}}}"
-        copy = {"handler": "headers", "request": {"set": {name: [value]}}}
-        # Caddy would send the placeholder itself for a missing header.
-        admit.append({"match": [{"not": [{"vars": {value: [""]}}]}], "handle": [copy]})
+    identity = {
+        "set": {
+            name: [f"{{http.reverse_proxy.header.X-Auth-Request-{each}}}"] for name, each in _IDENTITY.items()
+        },
+        # For a missing header, Caddy leaves the placeholder itself.
+        "replace": {name: [{"search_regexp": r"^\x7bhttp\.reverse_proxy\..*"}] for name in _IDENTITY},
+    }
+    admit = [
+        {"handler": "copy_response_headers", "include": ["Set-Cookie"]},
+        {"handler": "headers", "request": identity},
+    ]
     query = urlencode({"allowed_groups": ",".join(groups)}) if groups else ""
     check = _call(server, f"auth?{query}")
     check["handle_response"] = [
-        {"match": {"status_code": [2]}, "routes": admit},
+        {"match": {"status_code": [2]}, "routes": [{"handle": admit}]},
         {"match": {"status_code": [401]}, "routes": [{"handle": [_call(server, "start?")]}]},
     ]
     if not public:

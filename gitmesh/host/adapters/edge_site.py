@@ -96,6 +96,9 @@ def _access_steps(backend: Backend, consumer: Consumer) -> Iterator[Json]:
             "match": [{"not": [{"remote_ip": {"ranges": [str(ip_network(each)) for each in allowed]}}]}],
             "handle": [{"handler": "static_response", "status_code": 403}],
         }
+    if private := asks.get("private-paths"):
+        paths = [each for path in private for each in _at_or_below(asks.get("path", "") + path)]
+        yield {"match": [{"path": paths}], "handle": [{"handler": "static_response", "status_code": 404}]}
     if server:
         public = [asks.get("path", "") + each for each in asks.get("public-paths", ())]
         yield edge_sign_in.check_route(server, asks.get("groups", ()), public)

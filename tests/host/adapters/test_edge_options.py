@@ -117,7 +117,7 @@ def test_sign_in_admits_only_members(edge: Edge) -> None:
     assert edge.visit("app", "/.gitmesh/sign-in/callback?code=1")[1]["path"].endswith("/callback?code=1")
     status, seen, headers = edge.visit("app", "/page?a=1", SESSION, "form")
     assert (status, seen["path"], seen["body"], seen["Remote-User"]) == (200, "/page?a=1", "form", "ada")
-    assert "Remote-Email" not in seen
+    assert seen["Remote-Email"] == ""
     assert headers.get_all("Set-Cookie") == ["new0=1", "new1=1", "own=1"]
     assert edge.visit("other", "/?allowed_groups=staff", SESSION)[0] == 403
 
@@ -139,6 +139,13 @@ def test_public_paths_match_whole_literal_segments(edge: Edge) -> None:
     )
     found = {path: edge.visit("app", path)[0] for path in (*public, *private)}
     assert found == dict.fromkeys(public, 200) | dict.fromkeys(private, 302)
+
+
+def test_private_paths_are_not_published(edge: Edge) -> None:
+    edge.publish(edge.route("app", private_paths=["/metrics"]))
+    hidden = ("/metrics", "/Metrics/", "//metrics?a", "/x/../metrics", "/%6detrics")
+    assert {edge.visit("app", each)[0] for each in hidden} == {404}
+    assert edge.visit("app", "/metricsx")[0] == 200
 
 
 def test_only_protected_routes_fail_without_the_sign_in_server(edge: Edge) -> None:

@@ -1,0 +1,1 @@
+values: {web.name: app.example.org, web.groups: [staff]}
