@@ -45,7 +45,11 @@ def images() -> dict[str, Image]:
         "gitea/gitea:1.25.3-rootless": Image(
             packages=(f"{python}-minimal", f"lib{python}-minimal", f"lib{python}-stdlib"),
             programs=(f"{_POSTGRES}/{version}/bin/psql",),
-            files={"gitea.py": (_PROGRAMS / "gitea.py").read_text()},
+            files={
+                "gitea.py": (_PROGRAMS / "gitea.py").read_text(),
+                # This stand-in has no app.ini, so it skips the module's entrypoint.
+                "usr/bin/dumb-init": f'#!/bin/sh\nshift 2\nexec /usr/bin/{python} /gitea.py "$@"\n',
+            },
             changes=(f"ENV PATH={path}", f'ENTRYPOINT ["/usr/bin/{python}", "/gitea.py"]'),
         ),
     }
@@ -57,13 +61,14 @@ def quick_start_images(authority: str) -> dict[str, Image]:
     for each in ("gitea", "caddy"):
         require((forge / each).exists(), f"no {each} (conda-forge has it)")
     postgres, caddy = "library/postgres:17.6", "library/caddy:2.10.2"
-    usual = ("git", "bash", "curl", "head", "tr", "touch", "sed", "grep")
+    usual = ("git", "bash", "curl", "head", "tr", "touch", "sed", "grep", "sync", "true")
     return {
         "gitea/gitea:1.25.3-rootless": Image(
             programs=[f"/usr/bin/{each}" for each in usual],
             copied={"opt/bin/gitea": str(forge / "gitea")},
             files={
-                "entrypoint": (_PROGRAMS / "gitea-rootless.sh").read_text(),
+                "usr/local/bin/docker-entrypoint.sh": (_PROGRAMS / "gitea-rootless.sh").read_text(),
+                "usr/bin/dumb-init": '#!/bin/sh\nshift\nexec "$@"\n',
                 "usr/bin/gitea": '#!/bin/sh\nexec /opt/bin/gitea --config /etc/gitea/app.ini "$@"\n',
                 "etc/passwd": "git:x:1000:1000::/var/lib/gitea/git:/bin/sh\n",
             },
@@ -72,7 +77,7 @@ def quick_start_images(authority: str) -> dict[str, Image]:
                 "ENV PATH=/usr/bin",
                 "ENV GITEA_WORK_DIR=/var/lib/gitea",
                 "ENV HOME=/var/lib/gitea/git",
-                'ENTRYPOINT ["/entrypoint"]',
+                'ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]',
             ),
         ),
         # Stop like the official image. On SIGTERM the server would wait for remote clients.

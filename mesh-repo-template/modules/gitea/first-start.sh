@@ -17,20 +17,6 @@ quoted() {
 
 users() { gitea admin user list "$@" | sed -n 's/^[0-9][0-9]* *\([^ ]*\) .*/\1/p'; }
 
-# SECTION KEY VALUE. The image keeps in app.ini what it was once given, and Gitea does not start with the key
-# of a bucket that it no longer has. What a person set there stays, so a file tells what the module gave.
-take_back() {
-    local variable=GITEA__$1__$2 given=/etc/gitea/$1-given
-    if [ -n "${!variable-}" ]; then
-        touch "$given"
-    elif [ -e "$given" ]; then
-        sed -i "/^\[$1\]/,/^\[/s/^$2 *=.*/$2 = $3/" /etc/gitea/app.ini
-        rm "$given"
-    fi
-}
-take_back storage STORAGE_TYPE local
-take_back mailer ENABLED false
-
 if [ ! -e "$unfinished" ]; then
     # A database without tables has no users to list.
     found=$(users --admin) || { gitea migrate; found=$(users --admin); }

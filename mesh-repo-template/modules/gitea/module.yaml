@@ -3,7 +3,7 @@ about: A git forge.
 requires:
   database: {module: postgres-database, narrow: {password: {minLength: 32}}}
   web:      {module: route, upstream: '${http:address}'}
-  smtp:     {module: smtp, optional: true}
+  smtp:     {module: smtp, optional: true, trusts-certificate: true}
   # Existing files are not migrated. Copy them with an S3 client after you add a bucket or before you remove it. In the
   # directory `data`, the bucket's attachments/, avatars/ and repo-avatars/ are under data/, lfs/ is git/lfs/, and
   # packages/, actions_log/ and actions_artifacts/ are at the top level. The files must belong to UID 1000.
@@ -26,6 +26,7 @@ containers:
     image: docker.io/gitea/gitea:1.25.3-rootless@sha256:68362381faad5f237edda9cf2d81a72acb42ec52968ace3da80a1b112ddbd815
     upgrade: {minor: automatic}
     user: '1000:1000'
+    entrypoint: [/usr/bin/dumb-init, --, /opt/mesh/entrypoint]
     env:
       GITEA_CUSTOM: /opt/gitea/custom
       GITEA__database__DB_TYPE: postgres
@@ -45,11 +46,12 @@ containers:
       GITEA__oauth2__JWT_SECRET__FILE: {file: '${jwt:value}'}
       # Only administrators create accounts. Otherwise, anyone who finds the site could register.
       GITEA__service__DISABLE_REGISTRATION: 'true'
-      # The image persists settings in app.ini. Without this line, a removed scraper's token would keep working.
+      # An existing app.ini may enable metrics with an old token, or with none.
       GITEA__metrics__ENABLED: 'false'
     # Gitea's template directory. It exists only inside the container.
     image-paths: [/opt/gitea/custom]
     files:
+      /opt/mesh/entrypoint: {from: entrypoint.sh, mode: '0555'}
       /opt/mesh/provision: {from: provision.sh, mode: '0555'}
     mounts:
       /var/lib/gitea: data
@@ -66,6 +68,7 @@ containers:
           GITEA__mailer__FROM: '${smtp:from}'
           GITEA__mailer__USER: '${smtp:user}'
           GITEA__mailer__PASSWD__FILE: {file: '${smtp:password}'}
+        files: {/etc/ssl/certs/2162829d.0: '${smtp:certificate}'}
       objects:
         env:
           GITEA__storage__STORAGE_TYPE: minio

@@ -101,17 +101,6 @@ def test_a_gitea_that_has_its_own_administrator_is_left_alone(gitea: Gitea) -> N
     assert "admin@" not in users
 
 
-def test_gitea_resets_module_storage_and_keeps_manual_settings(gitea, tmp_path) -> None:
-    def job(variable=""):
-        assert gitea.podman.run("wait", gitea.start("sh", "-c", f"{variable} /opt/mesh/first-start")) == "0"
-
-    job("GITEA__storage__STORAGE_TYPE=minio")
-    settings = tmp_path / "config/app.ini"
-    settings.write_text(f"{settings.read_text()}[storage]\nSTORAGE_TYPE = minio\n[mailer]\nENABLED = true\n")
-    job()
-    assert settings.read_text().endswith("[storage]\nSTORAGE_TYPE = local\n[mailer]\nENABLED = true\n")
-
-
 def test_a_gitea_with_users_and_no_administrator_gets_one(gitea: Gitea) -> None:
     """The users may belong to consumers, and nobody can sign up to become administrator."""
     bot = "gitea admin user create --username bot_athens --email b@example.org --random-password"
