@@ -3,7 +3,7 @@ about: A password manager for a team.
 requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
-  smtp:     {module: smtp, optional: true}
+  smtp:     {module: smtp, optional: true, trusts-certificate: true}
   # The token for the `/admin` page, where you invite users.
   admin:    {module: secret}
   data:     {host: directory, owner: '1000:1000', mode: '0700'}
@@ -37,3 +37,4 @@ containers:
           SMTP_FROM: '${smtp:from}'
           SMTP_USERNAME: '${smtp:user}'
           SMTP_PASSWORD_FILE: {file: '${smtp:password}'}
+        files: {/etc/ssl/certs/2162829d.0: '${smtp:certificate}'}

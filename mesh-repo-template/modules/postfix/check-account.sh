@@ -1,0 +1,34 @@
+#!/bin/bash
+# Fail if the mail account rejects the login or delays mail. `gitmesh status` shows the output.
+set -euo pipefail
+
+fail() {
+    printf '%s\n' "$@" >&2
+    exit 1
+}
+
+# The job can start together with the container.
+for _ in {1..60}; do
+    if (: < /dev/tcp/127.0.0.1/465) 2> /dev/null; then break; fi
+    sleep 1
+done
+
+delayed=$(find /data/queue/deferred -type f | wc -l)
+# Providers limit logins, so a working account is tested only hourly.
+[[ $delayed != 0 || -z $(find /tmp -name account-works -mmin -60) ]] || exit 0
+
+scheme=smtp
+[ "$(postconf -h smtp_tls_wrappermode)" = no ] || scheme=smtps
+credential=$(sed 's/^[^ ]* //; s/[\\"]/\\&/g' /run/secrets/account)
+error=$(curl --silent --show-error --max-time 30 --noproxy '*' --ssl-reqd --cacert "$(postconf -h smtp_tls_CAfile)" \
+    --login-options 'AUTH=PLAIN;AUTH=LOGIN' --request NOOP --config - "$scheme://$SERVER:$PORT/${SENDER#*@}" \
+    <<< "user = \"$credential\"" 2>&1) || case $? in
+    67) fail "$SERVER rejected the login of the mail account." \
+        'Check the value `user`, or supply the password again with `gitmesh hand`.' ;;
+    *) fail "Cannot connect securely to $SERVER:$PORT: ${error%%$'\n'*}" 'Check the values `server`, `port` and `tls`.' ;;
+esac
+touch /tmp/account-works
+
+# The server's replies contain recipients' addresses, which must not be published in the node's report.
+[ "$delayed" = 0 ] || fail "$SERVER has not accepted $delayed queued message(s)." \
+    'Run `gitmesh logs postfix` to see its replies.'
