@@ -6,6 +6,7 @@ requires:
   # Read only when the user `admin` is created, so gitmesh refuses to rotate it. Miniflux recreates a missing `admin` at
   # every start. Remove CREATE_ADMIN before you rename or delete that user.
   admin:    {module: secret, takes: first-start}
+  scraped:  {module: scrape-password, optional: true, address: '${http:address}'}
   http:     {host: port, listens: 8080}
 containers:
   miniflux:
@@ -22,3 +23,11 @@ containers:
       DATABASE_URL_FILE: {file: '${database:url}'}
     publish: [http]
     health: {http: {port: http, path: /healthcheck}, within: 60s}
+    when:
+      scraped:
+        env:
+          METRICS_COLLECTOR: '1'
+          # Public requests also arrive from a private address, the proxy's, so only the password protects /metrics.
+          METRICS_ALLOWED_NETWORKS: 0.0.0.0/0
+          METRICS_USERNAME: '${scraped:user}'
+          METRICS_PASSWORD_FILE: {file: '${scraped:password}'}
