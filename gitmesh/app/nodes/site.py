@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from gitmesh.app.nodes.access import HERE, Route, root_command_line
 from gitmesh.app.nodes.shared_login import sharing_options
+from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
@@ -19,8 +20,6 @@ from gitmesh.trust.secret import Secret
 
 ADMIN = "admin"
 """The conventional name of a module's first administrator and of that user's secret."""
-_LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa")
-"""Suffixes of names for which Caddy uses its own certificate authority."""
 _TIMEOUT_SECONDS = 10
 
 
@@ -67,7 +66,7 @@ class Site(Struct, frozen=True):
 
         Local names are retried without certificate checks (`untrusted`) or without DNS (`unresolved`).
         """
-        local = self.name.endswith(_LOCAL_SUFFIXES)
+        local = self.name.endswith(LOCAL_SUFFIXES)
         try:
             code = self._http_status(self.address if unresolved else self.name, verified=not untrusted)
         except socket.gaierror:

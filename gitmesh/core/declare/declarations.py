@@ -69,6 +69,7 @@ from gitmesh.core.resolve.bindings import (
     waits_on_provider,
 )
 from gitmesh.core.resolve.fields import FieldReader, as_text
+from gitmesh.core.resolve.issuers import issuer_hosts
 from gitmesh.core.resolve.registries import registries_of
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
@@ -281,6 +282,7 @@ def _build_assignment_spec(
         checks=_build_credential_checks(resolution, own_bindings),
         moving=_last_data_providers(entry),
         ran_as=entry.ran_as,
+        hosts=issuer_hosts(resolution.reader, own_bindings) if can_read(resolution.formats, V0_3) else {},
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
         guards=guards.of(assignment.id),

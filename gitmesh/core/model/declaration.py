@@ -335,6 +335,8 @@ class AssignmentSpec(Struct, frozen=True):
     """Images that migrate the data. The node records when it starts one."""
     abandoned_images: tuple[str, ...] = ()
     """Images of reverted upgrades. The node does not apply the assignment if it has started one."""
+    hosts: Mapping[str, str] = field(default_factory=dict)
+    """Additional addresses for the containers' /etc/hosts, by name."""
     guards: tuple[GuardSpec, ...] = ()
     """The guarded ports that the assignment owns, or that its providers serve to it."""
 

@@ -13,6 +13,8 @@ _IN_CONTEXT = r"(?<=l)\u00b7(?=l)|(?<=[^\0-\u036f])[\u200c\u200d]|[\u0375\u05f3\
 """Additional characters that some scripts need."""
 _INVISIBLE_MARKS = r"[\u034f\u180b-\u180d\ufe00-\ufe0f]"
 
+LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa")
+"""Suffixes of names for which Caddy uses its own certificate authority."""
 INVALID_CHARACTER_HINT = (
     "the name contains an invalid character, such as a typographic quote or dash or an invisible space"
 )

@@ -90,6 +90,7 @@ class Code(StrEnum):
     ADDRESS_HELD = "address-held"
     KEY_HELD = "key-held"
     CYCLE = "cycle"
+    ISSUER_UNTRUSTED = "issuer-untrusted"
     PROVIDER_IN_USE = "provider-in-use"
     SEAT_BREAK_GLASS = "seat-break-glass"
     # Unconfirmed changes that would lose data or leave it behind (G3, G8).

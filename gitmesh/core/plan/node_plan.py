@@ -260,6 +260,7 @@ def _assignment_steps(
     yield from _dropped_volume_steps(before, after)
     yield from _guard_steps(before, after)
     yield from _port_steps(before, after)
+    yield from host_changes(before.hosts, after.hosts)
     for name in sorted(before.containers.keys() | after.containers.keys()):
         yield from _container_steps(change, name, before.containers.get(name), after.containers.get(name))
     yield from data_path_change_steps(before, after)

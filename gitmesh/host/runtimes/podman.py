@@ -158,8 +158,9 @@ class PodmanRuntime:
             for name, job in filled.jobs.items()
             if job.spec.where == "like"
         }
+        addresses = {**filled.spec.hosts, **self._declaration.addresses}
         for name, container in (dict(filled.containers) | jobs).items():
-            hosts = _hosts_text(self._declaration.addresses, container.spec.in_host_network)
+            hosts = _hosts_text(addresses, container.spec.in_host_network)
             items[hosts_path(filled.id, name)] = text_file(hosts, name, applied=True)
         return items
 

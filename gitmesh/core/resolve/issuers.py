@@ -1,0 +1,64 @@
+"""Ensure that applications can reach and trust an OpenID Connect provider that runs in the mesh.
+
+Applications must call the provider at its public URL, because tokens name that URL as their issuer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from gitmesh.core.definition.checker import value_fix
+from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.reference import references
+from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.fields import FieldReader
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+
+def issuer_hosts(reader: FieldReader, bindings: Iterable[Binding]) -> dict[str, str]:
+    """Return the edge's private address for the name of each issuer that `bindings` use.
+
+    Public DNS is not enough: many routers do not forward their own public address back into the network.
+    """
+    nodes = reader.mesh.nodes
+    return {name: nodes[node_of(route.by)].address for _, route, name in _issuer_routes(reader, bindings)}
+
+
+def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse each client of an issuer whose certificate comes from Caddy's own authority."""
+    for client, route, name in _issuer_routes(draft.reader, draft.bindings.values()):
+        provider, web = route.consumer, route.requirement.name
+        if not name.endswith(LOCAL_SUFFIXES) or provider.values.get(f"{web}.certificate"):
+            continue
+        consumer, sso = client.consumer, client.requirement
+        schema = {"type": "string", "format": "hostname"}
+        rename = value_fix(provider.id, f"{web}.name", schema, "give the provider a public name")
+        opt_out = Fix(
+            "use the application's own accounts; routes with `sign-in` still work",
+            f"gitmesh assign {consumer.module} {consumer.node} --without {sso.name}",
+        )
+        yield Refusal(
+            Code.ISSUER_UNTRUSTED,
+            f"{consumer.id}.{sso.name}",
+            f"the application would reject the certificate of {name}, which Caddy's own authority signs",
+            consumer.at,
+            related=(RelatedPlace(provider.at.child("values", f"{web}.name"), "a local name"),),
+            answers=(rename, opt_out) if sso.optional else (rename,),
+        )
+
+
+def _issuer_routes(
+    reader: FieldReader, bindings: Iterable[Binding]
+) -> Iterator[tuple[Binding, Binding, str]]:
+    """Yield (client, route, host name) for each `oidc` binding whose issuer is a route of its provider."""
+    # A mesh from an earlier release may have its own `oidc` contract, which cannot be automatic.
+    for client in (each for each in bindings if each.contract.automatic and each.contract.name == "oidc"):
+        served = reader.mesh.modules[module_of(client.by)].provides["oidc"].serves
+        for each in references(served.get("issuer", ())):
+            route = reader.bindings.get((client.by, each.requirement))
+            if route is not None and route.contract.name == "route":
+                name = route.consumer.values.get(f"{each.requirement}.name")
+                if isinstance(name, str):
+                    yield client, route, canonical_hostname(name)

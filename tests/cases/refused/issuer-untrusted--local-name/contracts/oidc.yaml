@@ -1,0 +1,5 @@
+contract: oidc
+about: An OpenID Connect client.
+automatic: true
+fields:
+  issuer: {type: string}
