@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from gitmesh.composefile.analyse.analysis import index_project
+from gitmesh.composefile.analyse.docker_proxies import remove_docker_proxies
 from gitmesh.composefile.analyse.project import analyse_project
 from gitmesh.composefile.analyse.unset_variables import without_invalid_paths
 from gitmesh.composefile.common.ledger import Ledger
@@ -49,23 +50,24 @@ def draft_module(
 
     def run_stages(naming: NameAllocator) -> ModuleDraft:
         ledger = Ledger()
+        active = remove_docker_proxies(project, before, ledger)
         services = {
-            service: without_invalid_paths(service, each, ledger)
-            for service, each in project.services.items()
+            service: without_invalid_paths(service, each, ledger) for service, each in active.services.items()
         }
         classified, secrets = classify_secrets(
-            replace(project, services=services), naming, before, handed, ledger
+            replace(active, services=services), naming, before, handed, ledger
         )
         ledger.record_problems(project.problems)
         facts = index_project(classified, mesh, images, image_errors, before)
         return emit_module(name, analyse_project(facts, mesh, secrets, ledger), secrets, ledger)
 
     # Requirement names depend on where each requirement is used, which only a first draft can show.
-    naming = NameAllocator()
+    previous = section(before, "requires")
+    naming = NameAllocator(previous=previous)
     done = run_stages(naming)
     if before is None and not naming.numbered:
         return done
-    naming = NameAllocator(choose_names(before or {}, done.as_previous, naming, in_use))
+    naming = NameAllocator(choose_names(before or {}, done.as_previous, naming, in_use), previous)
     return run_stages(naming)
 
 

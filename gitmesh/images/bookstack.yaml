@@ -4,5 +4,6 @@ port: 80
 takes-file: ['*']
 file-variable: 'FILE__{}'
 wants:
+  route: {APP_URL: '{url}'}
   mariadb-database: {DB_PORT: '{port}'}
 content: [/config]

@@ -4,5 +4,6 @@ source: >-
 port: 9000
 health: '/api/app/about'
 wants:
+  route: {BASE_URL: '{url}'}
   postgres-database: {POSTGRES_PORT: '{port}', POSTGRES_DB: '{database}', POSTGRES_USER: '{user}', POSTGRES_PASSWORD: '{password}'}
 content: [/app/data]

@@ -9,6 +9,7 @@ owner: '1000:1000'
 health: '/healthz'
 takes-file: [DB_POSTGRESDB_PASSWORD, N8N_ENCRYPTION_KEY]
 wants:
+  route: {WEBHOOK_URL: '{url}/'}
   postgres-database: {DB_POSTGRESDB_PORT: '{port}'}
   redis:
     QUEUE_BULL_REDIS_PORT: '{port}'

@@ -6,6 +6,7 @@ takes-file:
   [PAPERLESS_DBPASS, PAPERLESS_SECRET_KEY, PAPERLESS_ADMIN_PASSWORD, PAPERLESS_EMAIL_HOST_PASSWORD,
    PAPERLESS_REDIS]
 wants:
+  route: {PAPERLESS_URL: '{url}'}
   postgres-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
   mariadb-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
 content: [/usr/src/paperless/data, /usr/src/paperless/media]

@@ -14,7 +14,8 @@ import pytest
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.inherited_findings import downgrade_inherited
 from gitmesh.catalogue.lint import lint
-from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.analyse.docker_proxies import remove_docker_proxies
+from gitmesh.composefile.common.ledger import Disposition, Ledger
 from gitmesh.composefile.common.services import container_names
 from gitmesh.composefile.common.value import UNSET
 from gitmesh.composefile.common.words import to_module_name
@@ -412,6 +413,9 @@ def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
             parts, project = official_services(each, ["compose.yaml"]), load([each / "compose.yaml"])
             assert parts == our_services(project), each.name
             done = draft_module(project, "app", there, images=AnyImageRegistry())
+            # One entry reports a replaced proxy with all of its settings.
+            project = remove_docker_proxies(project, None, Ledger())
+            parts = {name: parts[name] for name in project.services}
             for missing in (lost_ports, lost_mounts, lost_settings):
                 lost += [f"{each.name}: {one}" for one in missing(parts, project, done)]
             compared += 1

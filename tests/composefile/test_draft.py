@@ -200,7 +200,7 @@ def test_secrets_are_generated_or_supplied_and_never_written(folder: Path) -> No
         "encryption-key": {"module": "secret", "form": "hex", "length": 32, "takes": "never"},
         "app-key": {"module": "secret", "form": "base64", "length": 43, "takes": "never"},
         "admin-password": {"module": "secret", "takes": "first-start"},
-        "cache": {"module": "secret", "takes": "first-start"},
+        "cache-password": {"module": "secret", "takes": "first-start"},
         "token": {"module": "secret"},
         "made": {"module": "secret", "takes": "never"},
     }
@@ -210,14 +210,14 @@ def test_secrets_are_generated_or_supplied_and_never_written(folder: Path) -> No
         "ENCRYPTION_KEY": "${encryption-key:value}",
         "APP_KEY": "base64:${app-key:value}=",
         "ADMIN_PASSWORD": "${admin-password:value}",
-        "CACHE": "redis://:${cache:value}@cache:6379/0",
+        "CACHE": "redis://:${cache-password:value}@cache:6379/0",
         "MORE": "what-${admin-password:value}-is",
         "TOKEN": "${token:value}",
     }
     assert web["env"] == {"TOKEN_TTL": "3600", "SECRET_FILE": {"file": "${made:value}"}}
     assert list(web["when"]) == ["smtp-password"]
     assert web["command"] == ["sh", "-c", 'exec serve --token "$TOKEN" --at 80']
-    assert cache["command"] == ["sh", "-c", "exec redis-server --save '' --requirepass \"$CACHE\""]
+    assert cache["command"] == ["sh", "-c", "exec redis-server --save '' --requirepass \"$CACHE_PASSWORD\""]
     assert cache["health"]["command"] == ["sh", "-c", "redis-cli -a $${CACHE} ping"]
     assert not done.leaked_secret_at
     assert "GMCANARY" not in format_document(done.module).decode() + str(done.ledger)

@@ -30,7 +30,7 @@ def test_no_part_of_a_password_stays_in_an_address(folder, server, password):
         folder, compose_text(web, db=f"image: {server}, environment: {{POSTGRES_PASSWORD: '{password}'}}")
     )
     assert b"rest" not in format_document(done.module)
-    assert len(done.module["requires"].keys() & {"database", "db", "postgres-password"}) == 1
+    assert len(done.module["requires"].keys() & {"database", "db-password", "postgres-password"}) == 1
 
 
 def test_possibly_shared_secret_is_not_replaced_silently(folder):

@@ -5,12 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import click
+from msgspec.structs import replace
 
 from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
 from gitmesh.app.nodes.access import with_route
 from gitmesh.app.workspace.save_edits import file_actions, next_step
 from gitmesh.cli.output.commit_hints import print_commit_hint
-from gitmesh.composefile.common.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
+from gitmesh.composefile.common.ledger import (
+    Disposition,
+    ImportAnswer,
+    Ledger,
+    LedgerEntry,
+    Topic,
+    plaintext_warning,
+)
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json
@@ -115,13 +123,29 @@ def _plaintext_warnings(result: ImportResult, actions: Iterable[tuple[str, str]]
 
 def _print_ledger(ledger: Ledger, module: str, node: str | None) -> None:
     for outcome in Disposition:
-        entries = ledger.with_outcome(outcome)
+        entries = _by_urgency(ledger.with_outcome(outcome))
         click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
         for each in entries:
             about = f"{each.about}: " if each.about else ""
             click.echo(safe(f"  {each.at}  {about}{each.message}"))
             if (command := _full_command(each, module, node)) is not None:
                 click.echo(safe(f"      {command}"))
+
+
+def _by_urgency(entries: list[LedgerEntry]) -> list[LedgerEntry]:
+    """Put the entries that need a command first and notices last, with one notice for generated secrets."""
+    generated = [each for each in entries if each.topic is Topic.GENERATED_SECRET]
+    others = [each for each in entries if each.topic is not Topic.GENERATED_SECRET]
+    if len(generated) > 1:
+        about = ", ".join(f"{each.about} (`{each.answers[0].name}`)" for each in generated)
+        message = (
+            "the vault generates new values; if existing data or another system needs an old value, set "
+            "`source: operator` for that secret in the module and supply the value"
+        )
+        generated = [
+            replace(generated[0], about=about, message=message, command=str(ImportAnswer("hand", "NAME")))
+        ]
+    return sorted(others, key=lambda each: (not each.command, each.topic is Topic.NEWLY_PUBLIC)) + generated
 
 
 def _ledger_json(ledger: Ledger, module: str, node: str | None) -> dict[str, Json]:

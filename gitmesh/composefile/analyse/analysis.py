@@ -40,8 +40,8 @@ class Analysis(Struct, frozen=True, kw_only=True):
     """The module drafted by the previous import, or None."""
     domain: str | None
     timezone: str
-    needs_owners: bool
-    """Whether directories must declare their owner, because nodes are too old to read it from the image."""
+    release: str
+    """The release whose formats the mesh uses."""
     names: Mapping[str, str]
     """The name of each service's container or job."""
     position: Mapping[str, int]
@@ -69,6 +69,11 @@ class Analysis(Struct, frozen=True, kw_only=True):
     """The target of the route `web`, if environment variables may refer to that route."""
     run_once: tuple[str, ...] = ()
     """The services that become jobs."""
+
+    @property
+    def needs_owners(self) -> bool:
+        """Return whether directories must declare their owner, as nodes cannot read it from the image."""
+        return not can_read(self.release, V0_2)
 
     def facts(self, service: ComposeValue) -> ImageFacts | None:
         """Return the built-in facts about a service's image, or None."""
@@ -140,7 +145,7 @@ def index_project(
         before=before,
         domain=mesh.domain,
         timezone=mesh.timezone,
-        needs_owners=not can_read(mesh.gitmesh or FIRST_RELEASE, V0_2),
+        release=mesh.gitmesh or FIRST_RELEASE,
         names=MappingProxyType(names),
         position=MappingProxyType({service: index for index, service in enumerate(names)}),
         hosts=MappingProxyType(hosts),

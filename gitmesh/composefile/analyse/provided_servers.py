@@ -23,7 +23,7 @@ from gitmesh.composefile.common.requirement_names import NameAllocator
 from gitmesh.composefile.common.services import image_of, short_image
 from gitmesh.composefile.common.value import ComposeValue, scalars, unset_mark
 from gitmesh.composefile.common.variable_stems import Stems
-from gitmesh.composefile.common.words import any_of, is_secret, may_hold_host
+from gitmesh.composefile.common.words import any_of, is_secret, may_hold_host, names_host
 from gitmesh.composefile.secrets.collect import Secrets
 from gitmesh.composefile.secrets.file_variables import FILE_VARIABLES_KEY
 from gitmesh.core.model.image_versions import repository
@@ -37,6 +37,7 @@ _CONTRACT_LABELS = {
     REDIS_CONTRACT: "a Redis database",
 }
 _VERSION_SETTING = re.compile(r"(?i)(?:^|[_?&;])(?:server|db|database|mysql)_?version=[0-9]")
+_DRIVERS = ("postgres", "postgresql", "pgsql", "mysql", "mariadb")
 _RUN = ("entrypoint", "command", "healthcheck", "post_start", "pre_stop")
 _JOINED = ("network_mode", "pid", "ipc", "volumes_from")
 _SUBCOMMAND = r":[A-Za-z]| (?:upgrade|migrate|push|seed|init)\b"
@@ -301,7 +302,8 @@ def _remaining_mentions(
         rest = _literal_parts(wired.get(name, (setting.text,)))
         is_password = rest in found.logins["password"] and is_secret(name, rest)
         # `DB_TYPE: postgres` is a kind, and `DB_USER: postgres` a user.
-        is_host = (may_hold_host(name) or rest not in found.names) and re.search(host, rest)
+        may_be_host = names_host(name) if wired and rest in _DRIVERS else may_hold_host(name)
+        is_host = (may_be_host or rest not in found.names) and re.search(host, rest)
         has_login = wired and re.search(f"{login}|{port}", rest) and not stems.is_for_other_server(name)
         if is_host or has_login or is_password or re.search(password, rest):
             yield f"`{name}`"

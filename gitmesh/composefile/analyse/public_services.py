@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Container, Mapping
+from itertools import pairwise
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -25,6 +26,8 @@ _SURELY_WEB = (80, 3000, 8080, 8000)
 """The ports preferred over a health check's port, which may be for management."""
 _WEB = (*_SURELY_WEB, 5000, 8888, 9000, 3001, 4000, 5173, 8081, 8090, 1337, 9090, 443, 8443)
 _MAX_PORTS = 20
+_LISTEN_ADDRESS = re.compile(r"(?:http://)?(?:0\.0\.0\.0|\[::\]|[*+])?:([0-9]+)/?")
+_OTHER_LISTENERS = frozenset(("METRICS", "DEBUG", "GRPC", "RPC", "HTTPS", "TLS", "CLUSTER", "DISPLAY"))
 
 
 class PublicService(Struct, frozen=True):
@@ -296,7 +299,19 @@ def _choose_http_port(service: ComposeValue, known: int | None) -> tuple[int, bo
     if fetched is not None:
         return fetched, True
     setting = service.text_at("environment", "PORT")
-    return (int(setting), True) if is_port(setting) else (80, False)
+    port = int(setting) if is_port(setting) else _listen_port(service)
+    return port or 80, port is not None
+
+
+def _listen_port(service: ComposeValue) -> int | None:
+    """Return the HTTP port of a listen address in a service's environment or command, or None."""
+    settings = [(name, each.text) for name, each in service.under("environment").items()]
+    settings += pairwise(re.split(r"[\s=]+", " ".join(each.text for each in service.items_at("command"))))
+    for name, text in sorted(settings, key=lambda each: not words(each[0]) & {"HTTP", "WEB"}):
+        found = _LISTEN_ADDRESS.fullmatch(text)
+        if found and is_port(found[1]) and may_be_http(int(found[1])) and not words(name) & _OTHER_LISTENERS:
+            return int(found[1])
+    return None
 
 
 def _health_check_port(service: ComposeValue) -> int | None:

@@ -41,6 +41,8 @@ class Topic(Enum):
     NEEDS_SHELL = auto()
     LOST_HOSTNAME = auto()
     DOCKER_ONLY = auto()
+    NEWLY_PUBLIC = auto()
+    GENERATED_SECRET = auto()
 
 
 class ImportAnswer(Struct, frozen=True):
@@ -125,10 +127,12 @@ class Ledger(Struct):
         """Record a question for the user."""
         self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, topic=topic)] = None
 
-    def ask_for(self, at: ComposeLine, about: str, message: str, *answers: ImportAnswer) -> None:
+    def ask_for(
+        self, at: ComposeLine, about: str, message: str, *answers: ImportAnswer, topic: Topic | None = None
+    ) -> None:
         """Record a question that is settled once the mesh contains the `answers`."""
         command = " ".join(map(str, answers)) or None
-        self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, answers=answers)] = None
+        self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, topic, answers)] = None
 
     def left_out(self, at: ComposeLine, about: str, message: str, *, topic: Topic | None = None) -> None:
         """Record a setting that is not imported, so the service may behave differently."""

@@ -19,6 +19,7 @@ from gitmesh.core.model.mesh import Json
 _RESERVED = ("consumer", "database", "mesh", "web")
 _VALUE_REFERENCE = re.compile(r"\$\{([a-z0-9-]+):value\}")
 _NUMBER = re.compile(r"(?:-[0-9]+)+$")
+_URL_SUFFIX = re.compile(r"\b(?:ur[il]s?|dsn|connection(?:-string)?)$")
 _CONTEXT_CHARS = 40
 """The number of preceding characters that identify a place in a file."""
 Use = tuple[str, ...]
@@ -28,6 +29,8 @@ class NameAllocator(Struct):
     """An allocator of unique requirement names. `overrides` replaces names that it would otherwise return."""
 
     overrides: Mapping[str, str] = field(default_factory=dict)
+    previous: Container[str] = ()
+    """The requirement names of the previous import."""
     allocated: set[str] = field(default_factory=lambda: set(_RESERVED))
     fallbacks: dict[str, str] = field(default_factory=dict)
     """A more specific alternative for each name, used if the name is taken."""
@@ -57,6 +60,14 @@ class NameAllocator(Struct):
             self.fallbacks[name] = to_module_name(fallback)
             self.numbered |= {name} - {to_module_name(preferred)}
         return self.overrides.get(name, name)
+
+    def allocate_secret(self, variable: str, *, in_url: bool = False) -> str:
+        """Reserve a name for the secret in `variable`, or for the password in its URL."""
+        if to_module_name(variable) in self.previous:
+            return self.allocate(variable)
+        # In an upper-case name such as `N8N_TOKEN`, a digit does not end a word.
+        name = to_module_name(variable.lower() if variable.isupper() else variable)
+        return self.allocate(f"{_URL_SUFFIX.sub('', name)}-password" if in_url else name)
 
 
 def first_free_name(preferred: str, taken: Container[str]) -> str:

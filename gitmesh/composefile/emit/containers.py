@@ -29,7 +29,7 @@ from gitmesh.core.model.mesh import Json
 
 _JOB_KEYS = (
     "image", "user", "reads-as", "entrypoint", "command", "env", "env-file", "image-paths", "when", "files",
-    "mounts",
+    "mounts", "workdir",
 )  # fmt: skip
 """The container keys that jobs also support."""
 _KEY_ORDER = (

@@ -107,7 +107,7 @@ def note_dropped_names(builder: ModuleBuilder, service: str, public: PublicServi
         # The route's own entry covers a first name that is unset or local.
         if name != public.name or not (_is_domain_name(name) or UNSET in name or name.isalnum()):
             shown = name if UNSET not in name else "an additional host name"
-            why = "a route has exactly one full host name; require another route for this name"
+            why = "only one full host name is imported; add others to the route's `aliases` or `redirects`"
             builder.ledger.left_out(setting.at, f"{service}.{key}", f"{shown}: {why}")
 
 
@@ -128,9 +128,10 @@ def _put_route(
         name = "web"
         builder.requires[name] = asks
     for each in proxy.unsupported_settings(value):
-        gate = f"routes do not restrict access; use `{name}` only if the application has its own login"
+        gate = f"not imported; reproduce it with `{name}.sign-in`, `.allow`, `.path` or `.redirects`"
         why = gate if each.may_restrict else "routes do not support this setting"
         builder.ledger.left_out(each.value.at, f"{service}.{each.key}", f"{each.description}: {why}")
+    _put_public_address(builder, public, name, container)
     facts = analysis.facts(value)
     if not public.is_port_known:
         builder.ledger.ask(
@@ -156,10 +157,10 @@ def _put_route(
         )
     host = public.name.lower() if public.name and not public.name_owner else None
     if public.name_owner:
-        why = (
-            f"{public.name} is routed to `{public.name_owner}` only, because routes cannot share a host name"
+        why = f"{public.name} is routed to `{public.name_owner}` only"
+        builder.ledger.left_out(
+            value.at, f"{service}.labels", f"{why}; `{name}` needs another name or a `path`"
         )
-        builder.ledger.left_out(value.at, f"{service}.labels", f"{why}; `{name}` needs another name")
     if public.why_private:
         builder.requires[name]["optional"] = True
         why = (
@@ -177,7 +178,7 @@ def _put_route(
         why = f"the route makes this service public; to keep it private, remove `{name}` from the module"
         if f"${{{name}:" in str(container):
             why += " and put the service's address in the environment variables that refer to the route"
-        builder.ledger.ask(value.at, service, why)
+        builder.ledger.ask(value.at, service, why, topic=Topic.NEWLY_PUBLIC)
     if host is not None and _is_domain_name(host):
         builder.values[f"{name}.name"] = host
         builder.ledger.imported(value.at, service, f"publicly reachable at {host}", topic=Topic.ROUTE)
@@ -193,6 +194,21 @@ def _put_route(
             value.at, service, "this public service needs a host name", ImportAnswer("set", f"{name}.name")
         )
     return port
+
+
+def _put_public_address(
+    builder: ModuleBuilder, public: PublicService, route: str, container: dict[str, Json]
+) -> None:
+    """Add the missing environment variables from which a known image reads its public address."""
+    value = builder.analysis.project.services[public.service]
+    facts = builder.analysis.facts(value)
+    for name, template in (facts.wants.get("route", {}) if facts else {}).items():
+        if name in value.under("environment"):
+            continue
+        settings = container.setdefault("when", {}).setdefault(route, {}) if public.why_private else container
+        text = settings.setdefault("env", {})[name] = template.replace("{", f"${{{route}:")
+        about = f"{public.service}.environment.{name}"
+        builder.ledger.imported(value.at, about, f"added for the route: `{text}`", DraftedAs(reads=(route,)))
 
 
 def _is_domain_name(text: str) -> bool:

@@ -37,11 +37,7 @@ def record_remaining_keys(builder: ModuleBuilder) -> None:
         if not builder.container_of(service):
             continue  # one entry covers the whole service
         for key, setting in value.map.items():
-            if key == "working_dir" and analysis.image_config(value).get("WorkingDir") == setting.text:
-                builder.ledger.imported(
-                    setting.at, f"{service}.{key}", "already the image's working directory"
-                )
-            elif (
+            if (
                 key == "restart"
                 and setting.text not in _USUAL_RESTART
                 and analysis.names[service] in builder.containers
@@ -53,9 +49,10 @@ def record_remaining_keys(builder: ModuleBuilder) -> None:
             else:
                 _record_key(builder, f"{service}.{key}", key, setting, left)
     for service, value in analysis.project.inactive.items():
-        builder.ledger.imported(
-            value.at, service, "skipped, as in Compose, because its profile is not active"
-        )
+        if "profiles" in value.map:
+            builder.ledger.imported(
+                value.at, service, "skipped, as in Compose, because its profile is not active"
+            )
     for key, setting in analysis.project.other_keys.items():
         if key in UNSUPPORTED_KEYS and setting.map:
             builder.ledger.left_out(setting.at, key, UNSUPPORTED_KEYS[key])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer
+from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer, Topic
 from gitmesh.composefile.common.previous_import import entry_of
 from gitmesh.composefile.common.value import scalars
 from gitmesh.composefile.common.words import SecretOrigin, secret_origin
@@ -62,7 +62,10 @@ def put_secrets(builder: ModuleBuilder) -> None:
                 if is_handed
                 else _generated_message(secret, unshared.get(secret.name))
             )
-            builder.ledger.ask_for(secret.at, secret.variable, why, ImportAnswer("hand", secret.name))
+            topic = None if is_handed or secret.name in unshared else Topic.GENERATED_SECRET
+            builder.ledger.ask_for(
+                secret.at, secret.variable, why, ImportAnswer("hand", secret.name), topic=topic
+            )
 
 
 def _supplied_message(secret: ComposeSecret, server: str | None) -> str:

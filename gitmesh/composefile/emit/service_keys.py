@@ -13,10 +13,11 @@ from gitmesh.composefile.common.module_schema import schema_problem
 from gitmesh.composefile.common.previous_import import entry_of
 from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.services import is_store
-from gitmesh.composefile.common.value import UNSET_PATTERN, ComposeValue
+from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unknown_options import is_off
 from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
+from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Json
 
 Container = dict[str, Json]
@@ -151,6 +152,18 @@ def _put_shm(_builder: ModuleBuilder, _part: str, value: ComposeValue, container
     return "`shm`"
 
 
+def _put_workdir(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
+    analysis, path = builder.analysis, value.text.rstrip("/") or "/"
+    if analysis.image_config(analysis.project.services[service]).get("WorkingDir") == path:
+        return ""
+    if UNSET in path or "$" in path:
+        raise UnsupportedValueError("the path contains an unset variable; set it in `.env`")
+    if not can_read(analysis.release, V0_3):
+        raise UnsupportedValueError(f"`workdir` needs `gitmesh: '{V0_3}'` in mesh.yaml")
+    container["workdir"] = path
+    return "`workdir`"
+
+
 def _put_stop_timeout(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
     container.setdefault("stop", {})["within"] = f"{parse_seconds(value.text)}s"
     return "`stop: {within}`"
@@ -279,6 +292,7 @@ KEY_HANDLERS: Mapping[str, KeyHandler] = {
     "command": _put_command,
     "entrypoint": _put_entrypoint,
     "user": _put_user,
+    "working_dir": _put_workdir,
     "hostname": _put_hostname,
     "mem_limit": _limit_handler("memory"),
     "cpus": _limit_handler("cpus"),
@@ -354,7 +368,6 @@ UNSUPPORTED_KEYS: Mapping[str, str] = {
         "a module cannot refer to specific machines; add a requirement for the service on that host"
     ),
     "external_links": "external links are not supported; add a requirement for the other service",
-    "working_dir": "a module cannot set the working directory; start the command with `cd`",
     "domainname": "a module cannot set a container's domain name",
     "mac_address": "the node assigns MAC addresses",
     "group_add": "a module cannot add supplementary groups",

@@ -136,7 +136,13 @@ class Secrets:
             secret.kind, secret.why_supplied, secret.is_suspected = SecretOrigin.HANDED, why, is_suspected
 
     def add(
-        self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin | None = None
+        self,
+        variable: str,
+        value: str,
+        at: ComposeLine,
+        origin: SecretOrigin | None = None,
+        *,
+        in_url: bool = False,
     ) -> ComposeSecret:
         """Register `value` under `variable` and return its secret.
 
@@ -148,7 +154,8 @@ class Secrets:
         origin = SecretOrigin.HANDED if is_given else issuer
         found = self.by_value.get(value)
         if found is None:
-            name = self.naming.allocate(unset_variable(value) or variable)
+            unset = unset_variable(value)
+            name = self.naming.allocate_secret(unset or variable, in_url=in_url and not unset)
             self.names.add(name)
             found = self.by_value[value] = self.by_name[name] = ComposeSecret(
                 name, variable, value, origin, at
@@ -172,7 +179,7 @@ class Secrets:
     def add_separate(self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin) -> None:
         """Register a secret that belongs only to `variable`. Other texts are not searched for it."""
         if self.get_separate(variable, value) is None:
-            name = self.naming.allocate(variable)
+            name = self.naming.allocate_secret(variable)
             self.names.add(name)
             secret = ComposeSecret(name, variable, value, origin, at, aliases={variable})
             secret.is_own = origin is SecretOrigin.MADE
@@ -448,7 +455,9 @@ def collect_secrets(
                 found.add(variable, value.text, value.at)
             for inner in _ADDRESS.finditer(value.text):
                 if not found.is_variable(inner["value"], value.text):
-                    found.add(unset_variable(inner["value"]) or variable, inner["value"], value.at)
+                    found.add(
+                        unset_variable(inner["value"]) or variable, inner["value"], value.at, in_url=True
+                    )
         for value in (*service.under("environment").values(), *command_words(service, "healthcheck")):
             for each in value.variables:
                 text = variables.get(each, "")

@@ -77,7 +77,7 @@ def test_a_database_and_a_redis_both_become_requirements(folder):
 
 
 def test_requirement_name_avoids_secret_names(folder):
-    done = draft_compose(folder, project(f"{PREFIXED}, REDIS: 'x://a:GMCANARY2@b.net'"))
+    done = draft_compose(folder, project(f"{PREFIXED}, REDIS: 9f86d081884c7d659a2feaa0c55ad015"))
     assert [done.module["requires"][each]["module"] for each in ("redis", "redis-2")] == ["secret", "redis"]
     assert variables(done)["REDIS_KEY_PREFIX"] == "${redis-2:prefix}shop"
 

@@ -54,4 +54,4 @@ def test_a_route_that_an_earlier_release_enabled_stays_enabled(tmp_path):
         images=AnyImageRegistry(),
         before=before,
     )
-    assert again.as_previous == before
+    assert again.module["requires"] == before["requires"]

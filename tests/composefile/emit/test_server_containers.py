@@ -211,7 +211,7 @@ def test_external_login_is_supplied(tmp_path):
 def test_percent_encoded_password_is_not_regenerated(tmp_path):
     done = with_server(tmp_path, "tu#lip", "postgres://postgres:tu%23lip@db/postgres")
     requires, asked = done.module["requires"], ledger_messages(done, Disposition.ASKS)
-    assert requires["postgres-password"]["source"] == requires["store"]["source"] == "operator"
+    assert requires["postgres-password"]["source"] == requires["store-password"]["source"] == "operator"
     assert "percent-encoded" in asked["STORE"] and "percent-encoded" in asked["POSTGRES_PASSWORD"]
     assert "does not receive" not in asked["STORE"]
 

@@ -131,7 +131,7 @@ def test_env_file_path_is_normalised(folder):
     assert not any(".." in each.at.file for each in done.ledger.entries)
 
 
-@pytest.mark.parametrize(("own", "is_left"), [("/app", False), ("/srv", True)])
-def test_default_working_directory_is_not_left_out(folder, own, is_left):
+@pytest.mark.parametrize(("own", "workdir"), [("/app", None), ("/srv", "/app")])
+def test_default_working_directory_is_not_repeated(folder, own, workdir):
     done = draft_with_image(folder, compose_text("working_dir: /app"), {"WorkingDir": own})
-    assert ("web.working_dir" in ledger_messages(done, Disposition.LEFT)) == is_left
+    assert done.module["containers"]["web"].get("workdir") == workdir

@@ -115,6 +115,7 @@ def containers(image: str) -> dict[str, ContainerSpec]:
             health={"command": ["test", "-d", "/cache"], "every": "2s"},
             plain={
                 "shm": "8m",
+                "workdir": "/cache",
                 "tmpfs": {"/scratch": "4m"},
                 "stop": {"signal": "USR1", "within": "3s"},
             },

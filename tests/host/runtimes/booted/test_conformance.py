@@ -162,6 +162,10 @@ def test_hosts_file_lists_mesh_nodes(applied: Step) -> None:
         assert f"{address} {name}\n" in hosts
 
 
+def test_working_directory(applied: Step) -> None:
+    assert applied.inside("bounded", "sh", "-c", "cd -P /proc/1/cwd && pwd").strip() == "/cache"
+
+
 def test_shm_and_tmpfs_sizes(applied: Step) -> None:
     output = applied.inside("bounded", "grep", "-E", " (/dev/shm|/scratch) ", "/proc/mounts")
     assert "size=8192k" in output and "size=4096k" in output
