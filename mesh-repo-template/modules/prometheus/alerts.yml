@@ -1,4 +1,4 @@
-# Prometheus alerting rules for the metrics in reference/metrics.md.
+# Prometheus alerting rules for the metrics that gitmesh's nodes write.
 groups:
   - name: gitmesh
     rules:
