@@ -12,7 +12,7 @@ from gitmesh.app.workspace.move import move_assignment
 from gitmesh.app.workspace.restore_request import data_nodes, next_request, put_restore_request, saved_data
 from gitmesh.app.workspace.save_edits import Changes
 from gitmesh.core.model.backup import Point
-from gitmesh.core.resolve.backups import SQL_ADAPTERS, is_application
+from gitmesh.core.resolve.backups import is_application, is_dumped
 
 
 class LostService(Struct, frozen=True, kw_only=True):
@@ -48,9 +48,8 @@ def plan_lost_services(
         data = [name for name, at in data_nodes(checkout, id_).items() if at in gone]
         if {"mesh-vault", "mesh-git"} & set(each.holds) or not (data or target != id_):
             continue
-        # An SQL server is refilled by its applications' restores.
-        adapters = {one.provisioner.adapter for one in module.provides.values() if one.provisioner}
-        has_backups = is_application(mesh, id_) and adapters.isdisjoint(SQL_ADAPTERS)
+        # An SQL or S3 server is refilled by its applications' restores.
+        has_backups = is_application(mesh, id_) and not any(map(is_dumped, module.provides.values()))
         point = newest_point(id_) if data and has_backups else None
         parts = tuple(saved_data(checkout, id_, point)) if point else ()
         empty = tuple(name for name in data if name not in parts)

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from msgspec.structs import replace
+
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -14,7 +16,7 @@ from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Container, Module
-from gitmesh.core.resolve.backups import exclusions, sql_requirements
+from gitmesh.core.resolve.backups import dumped_requirements, exclusions
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.load.override import OVERRIDE
@@ -36,7 +38,7 @@ def put_restore_request(draft: AssignmentDraft, point: Point, request: int, part
 
 
 def data_nodes(checkout: Checkout, id_: str) -> dict[str, str]:
-    """Return the node of each deployed directory and SQL database of the assignment, by requirement."""
+    """Return the node of each deployed directory, SQL database and bucket, by requirement."""
     mesh, entry = checkout.mesh, checkout.record.of(id_)
     needs = mesh.modules[module_of(id_)].requires.values()
     found = {
@@ -45,7 +47,7 @@ def data_nodes(checkout: Checkout, id_: str) -> dict[str, str]:
         if each.contract == "directory" and each.name in entry.places
     }
     return found | {
-        name: node_of(entry.providers[name]) for name in sql_requirements(mesh, checkout.record, id_)
+        name: node_of(entry.providers[name]) for name in dumped_requirements(mesh, checkout.record, id_)
     }
 
 
@@ -62,10 +64,19 @@ def saved_data(checkout: Checkout, id_: str, point: Point) -> list[str]:
 
 
 def _module_at(checkout: Checkout, name: str, point: Point) -> Module | None:
+    """Return the module at the point's commit, without the optional requirements that nothing used."""
     if re.fullmatch(r"[0-9a-f]{40}", point.commit):  # a node reported it
         with suppress(RepoError):
             if is_ancestor(checkout.folder, point.commit, "HEAD"):
-                return open_mesh(checkout.folder, point.commit).mesh.modules.get(name)
+                mesh = open_mesh(checkout.folder, point.commit).mesh
+                if module := mesh.modules.get(name):
+                    used = {
+                        use for each in mesh.assignments.values() if each.module == name for use in each.uses
+                    }
+                    needs = {
+                        key: each for key, each in module.requires.items() if key in used or not each.optional
+                    }
+                    return replace(module, requires=needs)
     return None
 
 

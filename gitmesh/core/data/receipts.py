@@ -32,7 +32,7 @@ def receipt_of(transfer: Transfer, progress: Mapping[str, TransferProgress]) -> 
     for part in transfer.parts if leader.phase is TransferPhase.DONE else ():
         target = part.target
         kept = progress.get(target.node, TransferProgress()).kept.get(part.name, "")
-        if target.kind is Storage.DATABASE:
+        if target.kind in (Storage.DATABASE, Storage.BUCKET):
             if match := re.fullmatch(rf"{re.escape(target.location)}_until_([1-9][0-9]{{0,15}})", kept):
                 receipt += f",{part.name}={match[1]}"
         elif kept in (paths := replaced_paths(target.location, transfer.id)):

@@ -63,7 +63,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
             for each in read
             if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
         },
-        scheduled=not any(each.adapter in backups.SQL_ADAPTERS for each in spec.provides.values()),
+        scheduled=not any(map(backups.is_dumped, mesh.modules[module_of(id_)].provides.values())),
     )
 
 
@@ -71,20 +71,20 @@ def _build_dumps(
     resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str
 ) -> Iterator[tuple[str, DumpSpec]]:
     mesh, record = resolution.mesh, resolution.record
-    for name in backups.sql_requirements(mesh, record, id_):
+    for name in backups.dumped_requirements(mesh, record, id_):
         provider, resource = record.of(id_).providers[name], record.of(id_).resources[name]
         server = server_of(mesh.name, specs, provider, resource.contract)
         provision = specs[provider].provides[resource.contract]
         if (
-            server
+            (server or provision.adapter == "s3")
             and provision.address
             and provision.port
             and backups.exclusions(mesh, id_, name) is not None
         ):
             dump = DumpSpec(
-                engine=server.adapter,
+                engine=str(provision.adapter),
                 provider=provider,
-                image=specs[provider].containers[server.container.rpartition(".")[2]].image,
+                image=specs[provider].containers[server.container.rpartition(".")[2]].image if server else "",
                 address=provision.address,
                 port=provision.port,
                 name=resource.as_,
@@ -98,16 +98,16 @@ def _uncovered_data(
 ) -> Iterator[tuple[str, str]]:
     """Yield the ID of each requirement whose data is not saved, with the reason."""
     mesh, entry = resolution.mesh, resolution.record.of(id_)
-    sql = set(backups.sql_requirements(mesh, resolution.record, id_))
+    dumped = set(backups.dumped_requirements(mesh, resolution.record, id_))
     for each in used_requirements(mesh, mesh.assignments[id_]):
         name, provider = each.name, entry.providers.get(each.name, "")
-        if (name in specs[id_].directories or name in sql) and backups.exclusions(mesh, id_, name) is None:
+        if (name in specs[id_].directories or name in dumped) and backups.exclusions(mesh, id_, name) is None:
             yield f"{id_}.{name}", "excluded in mesh.yaml"
         elif each.contract == "volume":
             yield f"{id_}.{name}", "a volume"
         elif each.contract == "access" and each.asks.get("allow") == "write":
             yield f"{id_}.{name}", "a host path that the mesh does not manage"
         elif provider in specs and name not in saved.databases:
-            has_data = mesh.contracts[each.contract].keeps_content or each.contract == "bucket"
-            if name in sql or (has_data and not specs[provider].directories):
+            has_data = mesh.contracts[each.contract].keeps_content or each.contract == backups.BUCKET
+            if name in dumped or (has_data and not specs[provider].directories):
                 yield f"{id_}.{name}", f"stored by {module_of(provider)} outside the mesh's directories"

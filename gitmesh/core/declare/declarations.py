@@ -383,6 +383,8 @@ def _build_provision_spec(
     fields = {} if where is None else where.fields
     node = resolution.mesh.nodes[assignment.node]
     reach = None if where is None else where.requirement.asks.get("reach", "mesh")
+    if provisioner.adapter == "s3" and provisioner.keys:
+        fields = {**fields, **resolution.bindings[assignment.id, provisioner.keys].fields}
     return ProvisionSpec(
         adapter=provisioner.adapter,
         address=("127.0.0.1" if reach == "local" else node.address) if "port" in fields else None,
@@ -437,8 +439,8 @@ def _build_consumer_spec(
         moved=client.contract.keeps_content
         and can_read(resolution.formats, V0_2)
         and (read_resource(entry, requirement.name).is_claimed_copy or consumer.was_copied(requirement.name)),
-        awaits=requirement.name in (*entry.data_at, *entry.transferring, *consumer.awaited)
-        and _adapter_name(provision) in COPIED,
+        awaits=requirement.name in entry.transferring
+        or (requirement.name in (*entry.data_at, *consumer.awaited) and _adapter_name(provision) in COPIED),
         # Until the move is confirmed, the provider may never have had the data; `moved` already prevents an
         # empty start.
         had=None

@@ -372,7 +372,7 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
                 "use another adapter",
                 root=f"{checker.module.name} provides {contract}",
             )
-    if (provisioner.adapter == "git") != (provisioner.keys is not None):
+    if provisioner.adapter != "s3" and (provisioner.adapter == "git") != (provisioner.keys is not None):
         fix = "for `git`, set `keys` to an access requirement; for other adapters, remove `keys`"
         folders = [
             key for key, each in requires.items() if each.contract == "access" and key != provisioner.at
@@ -390,7 +390,8 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
     wanted = _ADAPTER_TARGETS.get(provisioner.adapter, ("port",))
     for key, named in (("at", provisioner.at), ("keys", provisioner.keys)):
         if named is not None:
-            _check_adapter_target(checker, name, named, wanted, at.child(key).of_value())
+            kinds = ("directory",) if (provisioner.adapter, key) == ("s3", "keys") else wanted
+            _check_adapter_target(checker, name, named, kinds, at.child(key).of_value())
     for key, named in (("at", provisioner.at), ("admin", provisioner.admin), ("keys", provisioner.keys)):
         if named is not None and named in requires and requires[named].optional:
             checker.refuse(

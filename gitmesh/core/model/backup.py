@@ -32,7 +32,10 @@ class BackupSettings(Struct, frozen=True):
 
 
 class DumpSpec(Struct, frozen=True, kw_only=True):
-    """A database to dump with the client in its provider's `image`. `password` is a secret ID."""
+    """A database to dump with the client in its provider's `image`. `password` is a secret ID.
+
+    With the engine `s3`, this is the bucket of the identity `name`, which needs no image.
+    """
 
     engine: str
     provider: str
@@ -54,7 +57,7 @@ class BackupSet(Struct, frozen=True, kw_only=True):
     keys: Mapping[str, str] = field(default_factory=dict)
     """The IDs of the secrets that the data depends on."""
     scheduled: bool = True
-    """False for an SQL server, whose databases are saved with their applications."""
+    """False for an SQL or S3 server, whose databases or buckets are saved with their applications."""
 
 
 class BackupSpec(Struct, frozen=True, kw_only=True):
@@ -89,6 +92,14 @@ class SavedDump(Struct, frozen=True, kw_only=True):
     """PostgreSQL's `shared_preload_libraries`, without which some extensions do not load."""
 
 
+class SavedBucket(Struct, frozen=True):
+    """A ZIP archive of the bucket of the identity `name`, at `path` in the restore point's snapshot."""
+
+    name: str
+    path: str
+    objects: int
+
+
 class Manifest(Struct, frozen=True, kw_only=True):
     """`manifest.json` of a restore point. Mappings are keyed by requirement, and `images` by container.
 
@@ -103,6 +114,7 @@ class Manifest(Struct, frozen=True, kw_only=True):
     file_count: int = 0
     directories: Mapping[str, str] = field(default_factory=dict)
     databases: Mapping[str, SavedDump] = field(default_factory=dict)
+    buckets: Mapping[str, SavedBucket] = field(default_factory=dict)
     keys: tuple[str, ...] = ()
     was: Mapping[str, str] = field(default_factory=dict)
     """The original names of renamed directory requirements."""

@@ -18,6 +18,8 @@ class Storage(StrEnum):
 
     DIRECTORY = "directory"
     DATABASE = "database"
+    BUCKET = "bucket"
+    """Identified like a database, by its consumer's identity and its provider."""
     CLUSTER = "cluster"
     """A PostgreSQL data directory that is converted to another major version."""
     POINT = "point"

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.mesh import Mesh, Provision
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.bindings import ResolvedSecret
 
-SQL_ADAPTERS = ("postgres", "mariadb")
+BUCKET = "bucket"
 _MESH_SEATS = frozenset({"mesh-vault", "mesh-git", "mesh-controller"})
 
 
@@ -34,13 +34,21 @@ def exclusions(mesh: Mesh, id_: str, requirement: str) -> tuple[str, ...] | None
     return None if "" in patterns else patterns
 
 
-def sql_requirements(mesh: Mesh, record: Record, id_: str) -> Iterator[str]:
-    """Yield the assignment's requirements that a PostgreSQL or MariaDB server satisfies."""
+def is_dumped(provision: Provision) -> bool:
+    """Return whether each consumer's database or bucket is saved with the consumer, not with the server."""
+    if (provisioner := provision.provisioner) is None:
+        return False
+    is_bucket = provision.contract == BUCKET and provisioner.adapter == "s3" and bool(provisioner.keys)
+    return is_bucket or provisioner.adapter in ("postgres", "mariadb")
+
+
+def dumped_requirements(mesh: Mesh, record: Record, id_: str) -> Iterator[str]:
+    """Yield the assignment's requirements that a PostgreSQL, MariaDB or SeaweedFS server satisfies."""
     entry = record.of(id_)
     for name, resource in entry.resources.items():
         module = mesh.modules.get(module_of(entry.providers.get(name, "")))
         provision = module.provides.get(resource.contract) if module else None
-        if provision and provision.provisioner and provision.provisioner.adapter in SQL_ADAPTERS:
+        if provision and is_dumped(provision):
             yield name
 
 
@@ -49,7 +57,7 @@ def next_generations(mesh: Mesh, before: Record, record: Record) -> Mapping[str,
     generations = dict(before.backups)
     for id_, entry in record.assignments.items() if mesh.backup else ():
         node, known = mesh.nodes[node_of(id_)], generations.get(entry.as_, ())
-        has_data = entry.places or any(sql_requirements(mesh, record, id_))
+        has_data = entry.places or any(dumped_requirements(mesh, record, id_))
         if has_data and is_application(mesh, id_) and node.keys and known[-1:] != (node.keys.sign,):
             generations[entry.as_] = (*known, node.keys.sign)
     return generations
@@ -89,7 +97,7 @@ def backup_secrets(mesh: Mesh, record: Record) -> dict[str, ResolvedSecret]:
     ]
     for id_ in record.assignments:
         if passwords := password_ids(record, id_):
-            dumps = (dump_password_id(record, id_, name) for name in sql_requirements(mesh, record, id_))
+            dumps = (dump_password_id(record, id_, name) for name in dumped_requirements(mesh, record, id_))
             found += map(_generated_secret, (*passwords, *dumps))
     return {each.id: each for each in found}
 

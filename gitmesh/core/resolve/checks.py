@@ -16,6 +16,7 @@ from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
+from gitmesh.core.resolve.bucket_switches import check_bucket_switches
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
 from gitmesh.core.resolve.field_checks import check_readable
@@ -224,6 +225,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_fixed_secrets,
     check_removals,
     check_data,
+    check_bucket_switches,
     check_transfers,
     check_restores,
 )

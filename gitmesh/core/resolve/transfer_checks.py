@@ -11,15 +11,15 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.transfer import Transfer
-from gitmesh.core.resolve.backups import exclusions, is_application, sql_requirements
+from gitmesh.core.resolve.backups import dumped_requirements, exclusions, is_application
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def restorable_data(mesh: Mesh, record: Record, id_: str) -> list[str]:
-    """Return the assignment's directories and databases that backups cover."""
+    """Return the assignment's directories, databases and buckets that backups cover."""
     if mesh.backup is None or not is_application(mesh, id_):
         return []
-    names = (*record.of(id_).places, *sql_requirements(mesh, record, id_))
+    names = (*record.of(id_).places, *dumped_requirements(mesh, record, id_))
     return sorted(name for name in names if exclusions(mesh, id_, name) is not None)
 
 

@@ -29,7 +29,7 @@ from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record, RecordedTransfer
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.transfer import Endpoint, Part, Participant, Storage, Transfer, restore_id
-from gitmesh.core.resolve.backups import is_application, sql_requirements
+from gitmesh.core.resolve.backups import BUCKET, dumped_requirements, is_application
 from gitmesh.core.resolve.transfer_checks import restorable_data, transfer_pending_refusal
 from gitmesh.core.resolve.upgrades import VersionChange, image_data_versions, version_changes
 
@@ -90,7 +90,7 @@ class _TransferPlanner:
             return
         cluster = _upgradable_cluster(changes, stored, entry) if writer == id_ else None
         if (changes and cluster is None) or entry.data_at.keys() - {
-            *sql_requirements(self.mesh, self.after, id_)
+            *dumped_requirements(self.mesh, self.after, id_)
         }:
             return
         names = {*entry.moving, *entry.data_at, *filter(None, [cluster])}
@@ -289,7 +289,8 @@ def _upgradable_cluster(
 
 def _endpoint(copy: Orphan, is_cluster: bool) -> Endpoint:
     if copy.kind == "resource":
-        return Endpoint(Storage.DATABASE, copy.node, copy.as_, copy.where)
+        kind = Storage.BUCKET if copy.contract == BUCKET else Storage.DATABASE
+        return Endpoint(kind, copy.node, copy.as_, copy.where)
     return Endpoint(Storage.CLUSTER if is_cluster else Storage.DIRECTORY, copy.node, copy.where)
 
 

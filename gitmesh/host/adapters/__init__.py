@@ -14,6 +14,7 @@ ADAPTERS: Mapping[str, str] = {
     "postgres": "postgres:Postgres",
     "rabbitmq": "rabbitmq:RabbitMQ",
     "redis": "redis:Redis",
+    "s3": "s3:SeaweedFS",
 }
 """The `module:class` of each adapter in this package, by name.
 

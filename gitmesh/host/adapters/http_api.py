@@ -55,7 +55,7 @@ def request_json(
     Raises `BackendDownError`, `BackendTimeoutError` and `RejectedError` outside the handler, so they carry no
     client frames, whose locals contain the password (S53).
     """
-    headers = {"Content-Type": "application/json"}
+    headers = {"Content-Type": "application/json", "Accept": "application/json"}
     if basic_auth is not None:
         login, secret = basic_auth
         headers["Authorization"] = f"Basic {b64encode(login.encode() + b':' + secret.reveal()).decode()}"

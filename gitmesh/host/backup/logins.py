@@ -1,4 +1,4 @@
-"""Maintain the logins with which other nodes dump this node's databases.
+"""Maintain the logins with which other nodes dump this node's databases and buckets.
 
 An application's own login cannot read tables with forced row security, or routines of its other login.
 """
@@ -29,6 +29,10 @@ def reconcile_dump_logins(engine: str, backend: Backend, passwords: Mapping[str,
 
     Raises the errors of `host.adapters.base`.
     """
+    if engine == "s3":
+        from gitmesh.host.adapters.s3 import SeaweedFS  # load the client only if needed
+
+        return SeaweedFS().reconcile_dump_keys(backend, passwords)
     reconcile = _reconcile_postgres if engine == "postgres" else _reconcile_mariadb
     return reconcile(backend, passwords) - _SYSTEM_DATABASES
 

@@ -1,4 +1,4 @@
-"""The transfer driver that reads one directory or database from a restore point."""
+"""The transfer driver that reads one directory, database or bucket from a restore point."""
 
 from __future__ import annotations
 
@@ -86,8 +86,9 @@ class PointSource(Struct, frozen=True):
     def _locate(self, manifest: Manifest) -> tuple[str, str]:
         """Return the snapshot and path of the part, whose requirement may have been renamed since."""
         part = self.context.part
-        if part.target.kind is Storage.DATABASE:
-            for dump in manifest.databases.values():
+        if part.target.kind in (Storage.DATABASE, Storage.BUCKET):
+            dumps = manifest.buckets if part.target.kind is Storage.BUCKET else manifest.databases
+            for dump in dumps.values():
                 if dump.name == part.target.location:
                     return part.source.location, dump.path
         else:

@@ -1,7 +1,7 @@
-"""Take one restore point: directories, databases and keys as they were at one instant.
+"""Take one restore point: directories, databases, buckets and keys as they were at one instant.
 
-The directories are saved while the application runs, and again during a short pause in which the dumps take
-their snapshots. Only the last snapshot, which holds the manifest, makes a restore point.
+Directories and buckets are saved while the application runs, and again during a short pause in which the
+dumps take their snapshots. Only the last snapshot, which holds the manifest, makes a restore point.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import os
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -53,14 +53,24 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
     """
     scratch = Path(root.shown(SCRATCH)).absolute()
     folders = [Path(each) for each in request.manifest.directories.values()]
-    facts = {name: inspect_source(*each) for name, each in request.databases.items()}
-    room, started = spare_bytes(scratch) // max(1, len(facts)), time.time()
-    files = _save_live_files(repository, request, folders) if folders else Saved()
+    databases = {name: each for name, each in request.databases.items() if each[0].engine != "s3"}
+    facts = {name: inspect_source(*each) for name, each in databases.items()}
     with ExitStack() as stack:
+        buckets = {}
+        for name in sorted(request.databases.keys() - databases.keys()):
+            from gitmesh.host.backup.buckets import BucketDump  # load the client only if needed
+
+            bucket = BucketDump(*request.databases[name], scratch / f"{name}.zip")
+            buckets[name] = stack.enter_context(closing(bucket))
+            bucket.update()
+        room, started = spare_bytes(scratch) // max(1, len(facts)), time.time()
+        files = _save_live_files(repository, request, folders) if folders else Saved()
+        for bucket in buckets.values():
+            bucket.update()  # catch up, to keep the pause short
         # A single database is consistent by itself.
-        with request.pause() if folders or len(facts) > 1 else nullcontext():
+        with request.pause() if folders or buckets or len(facts) > 1 else nullcontext():
             deadline, dumps = time.monotonic() + request.max_pause, {}
-            for name, (spec, password) in request.databases.items():
+            for name, (spec, password) in databases.items():
                 file = scratch / f"{name}.sql"
                 dump = start_dump(
                     spec, password, facts[name], file, room=room, in_container=request.in_containers
@@ -69,6 +79,7 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
             try:
                 if _mark_changed_files(folders, started) or files is None:
                     files = repository.backup(*_file_arguments(request), limit=deadline - time.monotonic())
+                archives = {name: bucket.update(deadline) for name, bucket in buckets.items()}
                 for each in dumps.values():
                     each.await_snapshot(deadline)
             except BackupError as error:
@@ -89,6 +100,7 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
                 tables=min(facts[name].tables, inspect_source(*request.databases[name]).tables),
                 preload=facts[name].preload,
             )
+    request = replace(request, manifest=replace(request.manifest, buckets=archives))
     return _save_manifest(root, repository, request, files, saved)
 
 
@@ -152,7 +164,7 @@ def _save_manifest(
     root.write(f"{KEY_SPOOL}/{MANIFEST}", json.dumps(encode_document(manifest), indent=2).encode())
     for name, key in request.keys.items():
         root.write(f"{KEY_SPOOL}/keys/{name}", key.reveal(), 0o600)
-    paths = [each.path for each in dumps.values()]
+    paths = [each.path for each in dumps.values()] + [each.path for each in manifest.buckets.values()]
     point = replace(request.point, files=files.id, size=files.size + sum(map(os.path.getsize, paths)))
     saved = repository.backup(
         "--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / KEY_SPOOL

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from gitmesh import fsops
 from gitmesh.core.data.copy_commands import DatabaseServer
-from gitmesh.core.model.backup import Point, SavedDump
+from gitmesh.core.model.backup import Point, SavedBucket, SavedDump
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.host.backup.dumps import helper_container, remove_helper_containers, spare_bytes
-from gitmesh.host.backup.points import MANIFEST, fetch_point, parse_manifest
+from gitmesh.host.backup.points import MANIFEST, fetch_point, parse_manifest, restored_path
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.database import Database, Restored
@@ -50,6 +50,8 @@ def verify_point(
     if not has_room:
         return False
     fetched = fetch_point(repository, point.id, scratch)
+    for bucket in fetched.manifest.buckets.values():
+        _check_bucket(bucket, restored_path(scratch / "point", bucket.path))
     for name, file in fetched.dumps.items():
         if fetch_image is None or spare_bytes(scratch) < _LOADED_SIZE_FACTOR * file.stat().st_size:
             return False
@@ -66,6 +68,17 @@ def verify_point(
         if tables < dump.tables:
             raise BackupError(f"{dump.name} has only {tables} of {dump.tables} tables", BackupCause.DUMP)
     return True
+
+
+def _check_bucket(bucket: SavedBucket, file: Path) -> None:
+    from gitmesh.host.data.drivers.bucket_archive import check_archive  # load the client only if needed
+
+    try:
+        found = check_archive(file)
+    except TransferError as error:
+        raise BackupError(f"{bucket.name}: {error}", BackupCause.DUMP) from None
+    if found != bucket.objects:
+        raise BackupError(f"{bucket.name} has {found} of {bucket.objects} objects", BackupCause.DUMP)
 
 
 def _load_dump(dump: SavedDump, file: Path, folder: Path) -> int:

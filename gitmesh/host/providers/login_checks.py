@@ -9,8 +9,8 @@ from gitmesh.host.adapters.base import BackendDownError, RejectedError, Resource
 from gitmesh.host.node.isolation import may_reach
 from gitmesh.trust.secret import Secret
 
-LOGIN_CHECKS = ("postgres", "mariadb", "redis", "amqp", "none")
-"""The checks that this version implements. Contracts may also specify `s3`."""
+LOGIN_CHECKS = ("postgres", "mariadb", "redis", "amqp", "s3", "none")
+"""The checks that this version implements."""
 
 TIMEOUT_SECONDS = 10.0
 """The timeout for each response from the backend."""
@@ -59,6 +59,8 @@ def authenticate(
             _check_redis_login(fields, secret, login, hosts, limit)
         case "amqp":
             _check_amqp_login(fields, secret, login, hosts, limit)
+        case "s3":
+            _check_s3_login(fields, secret, login, hosts, limit)
         case _:
             raise NoCheckError(
                 f"this version of gitmesh has no check {check!r}; available checks: {', '.join(LOGIN_CHECKS)}"
@@ -125,6 +127,19 @@ def _check_amqp_login(
 
     address, port, login = _connection_details("amqp", fields, hosts, login, "vhost")
     sign_in(address, port, login, secret, fields["vhost"], limit=limit).close()
+
+
+def _check_s3_login(
+    fields: Mapping[str, str], secret: Secret, login: str | None, hosts: Mapping[str, str], limit: float
+) -> None:
+    from gitmesh.host.adapters.s3_session import DEFAULT_REGION, check_access, s3_session  # as above
+
+    address, port, login = _connection_details("s3", fields, hosts, login, "bucket")
+    if fields["host"] not in hosts:  # the contract does not specify whether an external server needs TLS
+        raise NoCheckError("the check s3 supports only servers in the mesh")
+    region = fields.get("region") or DEFAULT_REGION
+    with s3_session((address, port), login, secret, region=region, limit=limit) as client:
+        check_access(client, fields["bucket"])
 
 
 def _connection_details(

@@ -121,7 +121,8 @@ class ApplicationBackup(BackupJob):
         with without_pulls(self._node):
             request = self._request(now, "upgrade" if upgrade else reason)
         for spec, _ in request.databases.values() if self.in_containers else ():
-            self._fetch_image(spec.image)
+            if spec.image:
+                self._fetch_image(spec.image)
         point = take_point(self.root, self._repository(self._generation), request)
         due = next_backup(self.spec.settings.schedule, now) if self.scheduled else 0
         self.state.status = replace(status, points=(*status.points, point), due=due)

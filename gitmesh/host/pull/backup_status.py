@@ -90,7 +90,7 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
 def _maintain_logins(
     node: LocalNode, bundle: OpenedBundle, healthy: Collection[str], found: BackupFindings
 ) -> Iterator[tuple[str, str]]:
-    """Reconcile each SQL server's dump logins, and yield the databases that belong to no application."""
+    """Reconcile each server's dump logins, and yield the databases and buckets of no application."""
     declaration, secrets = bundle.declaration, bundle.values.secrets
     served = (
         [each for each in declaration.backup.served if each.password in secrets] if declaration.backup else []
@@ -102,14 +102,15 @@ def _maintain_logins(
             backend = backend_of(
                 declaration, id_, each, applying=bundle.applying, enter=None, root=node.root.path
             )
-            if each.adapter not in ("postgres", "mariadb") or backend is None:
+            if each.adapter not in ("postgres", "mariadb", "s3") or backend is None:
                 continue
             passwords = {one.name: secrets[one.password].value for one in served if one.port == each.port}
             try:
                 with suppress(BackendDownError, BackendTimeoutError):  # the provide step reports these
                     for name in sorted(reconcile_dump_logins(each.adapter, backend, passwords) - used):
                         if not _REPLACED_DATABASE.search(name):
-                            yield f"{id_}.{name}", "a database that no application requires"
+                            kind = "bucket" if each.adapter == "s3" else "database"
+                            yield f"{id_}.{name}", f"a {kind} that no application requires"
             except RejectedError as error:
                 message = f"cannot create the logins for backups: {error}"
                 found.conditions += [Condition(id_, Reason.BACKUP_FAILED, message)] * bool(passwords)

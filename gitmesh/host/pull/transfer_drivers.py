@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from gitmesh.core.model.transfer import Endpoint, Storage, Transfer
+from gitmesh.host.adapters.base import Backend
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.data.drivers.base import NotYetError, PartContext, SourceDriver, TargetDriver, TransferError
 from gitmesh.host.data.drivers.cluster import ClusterTarget
@@ -14,6 +15,7 @@ from gitmesh.host.data.drivers.database_target import DatabaseTarget
 from gitmesh.host.data.drivers.directory import DirectorySource, DirectoryTarget
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.providers.backends import backend_of
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps.admit import fill_allowed
@@ -29,6 +31,10 @@ def source_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
             return DirectorySource(context, node.applied_declaration(context.transfer.writer))
         case Storage.DATABASE:
             return DatabaseSource(context, _database(bundle, context, context.part.source))
+        case Storage.BUCKET:
+            from gitmesh.host.data.drivers.bucket import BucketSource  # load the client only if needed
+
+            return BucketSource(context, _bucket_server(node, bundle, context.part.source))
         case Storage.CLUSTER:
             return None
         case other:
@@ -43,6 +49,10 @@ def target_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
             return DirectoryTarget(context, bundle.declaration)
         case Storage.DATABASE:
             return DatabaseTarget(context, _database(bundle, context, end))
+        case Storage.BUCKET:
+            from gitmesh.host.data.drivers.bucket import BucketTarget  # as above
+
+            return BucketTarget(context, _bucket_server(node, bundle, end))
         case Storage.CLUSTER:
             source = DirectorySource(context, node.applied_declaration(context.transfer.writer))
             versions = partial(_old_and_new_version, node, bundle, context.transfer)
@@ -52,6 +62,19 @@ def target_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
 
 def _database(bundle: OpenedBundle, context: PartContext, end: Endpoint) -> Database:
     return database_at(bundle.declaration, end, f"{context.transfer.assignment}.{context.part.name}")
+
+
+def _bucket_server(node: LocalNode, bundle: OpenedBundle, end: Endpoint) -> Backend:
+    spec = bundle.declaration.assignments.get(end.provider)
+    provision = spec.provides.get("bucket") if spec else None
+    if provision is None or provision.adapter != "s3":
+        raise TransferError(f"{end.provider} is not a SeaweedFS server on this node")
+    backend = backend_of(
+        bundle.declaration, end.provider, provision, applying=bundle.applying, enter=None, root=node.root.path
+    )
+    if backend is None:
+        raise TransferError(f"the vault has not delivered {provision.admin}")
+    return backend
 
 
 def _old_and_new_version(

@@ -28,6 +28,7 @@ from gitmesh.host.adapters.exec import Exec
 from gitmesh.host.providers.login_checks import LOGIN_CHECKS, NoCheckError, authenticate
 from gitmesh.trust.secret import Secret
 from tests.host.adapter_benches import PASSWORDS, Bench, FakeBench, PostgresBench, credential
+from tests.host.seaweedfs import S3Bench
 from tests.host.server_benches import EdgeBench, ExecBench, MariaDBBench, RabbitMQBench, RedisBench
 
 pytestmark = pytest.mark.integration
@@ -38,6 +39,7 @@ BENCHES: dict[str, Callable[[pytest.FixtureRequest], Bench]] = {
     "mariadb": MariaDBBench,
     "rabbitmq": RabbitMQBench,
     "redis": RedisBench,
+    "s3": S3Bench,
     "edge": EdgeBench,
     "exec": ExecBench,
 }
@@ -73,9 +75,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "bench" not in metafunc.fixturenames:
         return
     row = metafunc.function.__name__.removeprefix("test_")
-    real = {"postgres", "mariadb", "rabbitmq", "redis", "edge"}
+    marks = {name: [pytest.mark.real] for name in BENCHES.keys() - {"fake", "exec"}}
+    marks["s3"].append(pytest.mark.system)
     names = [name for name in BENCHES if row not in EXCEPTIONS.get(name, {})]
-    marked = [pytest.param(name, marks=pytest.mark.real) if name in real else name for name in names]
+    marked = [pytest.param(name, marks=marks.get(name, ())) for name in names]
     metafunc.parametrize("bench", marked, indirect=True)
 
 
@@ -107,8 +110,8 @@ def test_every_adapter_and_check_is_in_its_schema() -> None:
 
 
 def test_unknown_adapter_error_lists_known_adapters() -> None:
-    with pytest.raises(NoAdapterError, match=f"'s3'.*adapters: {', '.join(ADAPTERS)}$"):
-        adapter("s3")
+    with pytest.raises(NoAdapterError, match=f"'ftp'.*adapters: {', '.join(ADAPTERS)}$"):
+        adapter("ftp")
 
 
 @pytest.mark.parametrize("name", ADAPTERS)
@@ -367,8 +370,8 @@ def test_the_administrators_own_secret_is_changed_once(bench: Bench) -> None:
 
 
 def test_unknown_check_error_lists_known_checks() -> None:
-    with pytest.raises(NoCheckError, match=f"'s3'.*checks: {', '.join(LOGIN_CHECKS)}$"):
-        authenticate("s3", {}, Secret("GMCANARY"))
+    with pytest.raises(NoCheckError, match=f"'ftp'.*checks: {', '.join(LOGIN_CHECKS)}$"):
+        authenticate("ftp", {}, Secret("GMCANARY"))
 
 
 def test_check_none_needs_no_server() -> None:

@@ -1,0 +1,160 @@
+"""The life of an application's bucket on folder nodes, with real SeaweedFS servers and restic."""
+
+from __future__ import annotations
+
+import time
+from io import BytesIO
+
+import pytest
+
+from gitmesh.app.recover.lost_data import plan_lost_services
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.backup import Point
+from gitmesh.core.model.refusal import Code
+from gitmesh.host.adapters.s3_session import s3_session
+from gitmesh.host.data.drivers.bucket_archive import list_objects
+from gitmesh.host.pull.mesh_backup import MeshBackup
+from gitmesh.vault.local_reveal import value_in_use
+from tests.cli.commands.test_backup import APP, MODULE, backup, deploy, gitmesh, run_on
+from tests.cli.commands.test_restore_point import note, restore
+from tests.core.commit_sequence import MESH, deploy_first, resolve_next
+from tests.host.backup.storage_servers import rest_storage
+from tests.host.seaweedfs import seaweedfs_in
+from tests.host.servers import ADDRESS, temporary_server
+from tests.template import TEMPLATE, bundled_module
+from tests.world import World, git
+
+BUCKET, ASSIGNMENT = "notes-athens", "assignments/athens/notes.yaml"
+FILES = {
+    **{path: blob.decode() for path, blob in bundled_module("seaweedfs").items()},
+    "contracts/bucket.yaml": (TEMPLATE / "contracts/bucket.yaml").read_text(),
+    "assignments/athens/seaweedfs.yaml": "{}\n",
+    "modules/notes/module.yaml": MODULE.replace(
+        "requires:", "requires:\n  objects: {module: bucket, optional: true}"
+    )
+    + "    when: {objects: {files: {/s3: '${objects:host} ${objects:port} ${objects:region} "
+    "${objects:bucket} ${objects:access-key} ${objects:secret-key}'}}}\n",
+}
+USES, FRESH, MOVED = "uses: [objects]\n", "fresh: [objects]\n", "moved: [objects]\n"
+
+
+@pytest.mark.parametrize(
+    ("history", "is_refused"),
+    [
+        (["{}", USES], True),
+        (["fresh: true", USES + "fresh: true"], True),
+        (["{}", USES + FRESH, USES], False),
+        ([USES, "{}"], True),
+        ([USES + MOVED, MOVED], True),
+        ([USES, MOVED, USES], True),
+        ([USES, MOVED, "{}", USES + MOVED], False),
+    ],
+)
+def test_switching_storage_needs_a_confirmation(history, is_refused):
+    record, codes = deploy_first(MESH, FILES), set()
+    for text in history:
+        assert not codes
+        found, codes = resolve_next(record, MESH, FILES, {ASSIGNMENT: text})
+        record = found.record
+    assert codes == ({Code.MOVE_UNSAID} if is_refused else set())
+
+
+def settle(world):
+    deploy(world)
+    for _ in range(4):
+        results = world.round(world.pass_time(61))
+    assert not results["athens"].conditions
+    deploy(world)
+
+
+def connect(world, module, server):
+    """Put the server's socket into the module's directory."""
+    socket = world.root("athens") / f"var/lib/mesh/{module}/data/admin.sock"
+    socket.unlink(missing_ok=True)
+    socket.hardlink_to(server.folder / "admin.sock")
+
+
+def admin(world, module, server):
+    files = world.files("refs/gitmesh/node/delphi")
+    secret = value_in_use(world.root("delphi"), files, f"{module}@athens.admin")
+    return s3_session((ADDRESS, server.port), "gitmesh-admin", secret)
+
+
+def contents(client):
+    return {each.name: list(list_objects(client, each.name)) for each in client.list_buckets()}
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """A mesh with backups, and the servers of its providers `seaweedfs` and `spare`."""
+    monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})
+    world = World.begin(tmp_path / "world", int(time.time()))
+    git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
+    world.edit("nodes/athens.yaml", ["address"], ADDRESS)
+    for path, text in FILES.items():
+        world.write(path, text)
+        world.write(path.replace("seaweedfs", "spare"), text.replace("module: seaweedfs", "module: spare"))
+    with (
+        temporary_server(seaweedfs_in) as first,
+        temporary_server(seaweedfs_in) as second,
+        rest_storage(tmp_path / "storage") as storage,
+    ):
+        servers = {"seaweedfs": first, "spare": second}
+        for module, server in servers.items():
+            world.write(f"assignments/athens/{module}.yaml", f"place: {{s3: {server.port}}}\n")
+        deploy(world)
+        world.round()
+        for module, server in servers.items():
+            connect(world, module, server)
+        world.write(ASSIGNMENT, USES + "pins: {objects: seaweedfs@athens}\n")
+        settle(world)
+        backup(world, "enable", storage.url, "--wait=0")
+        settle(world)
+        yield world, first, second
+
+
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.in_process_git
+def test_bucket_is_restored_moved_and_purged(site):
+    world, first, second = site
+    assert backup(world, "list")["sets"][APP]["verified"]
+    with admin(world, "seaweedfs", first) as old, admin(world, "spare", second) as new:
+        old.put_object(BUCKET, "first", BytesIO(b"1"), 1)
+        note(world).write_text("first")
+        point = run_on(world, "athens")["point"]["id"]
+        world.pull("athens")
+        old.remove_object(BUCKET, "first")
+        old.put_object(BUCKET, "second", BytesIO(b"2"), 1)
+        note(world).write_text("second")
+        restore(world, f"--at={point}")
+        settle(world)
+        assert note(world).read_text() == "first"
+        assert list(contents(old).values()) == [["first"], ["second"]]
+
+        assert gitmesh(world, "pin", APP, "objects", "spare@athens").exit_code == 0
+        settle(world)
+        settle(world)
+        assert contents(new) == {BUCKET: ["first"]} and len(contents(old)) == 2
+        assert gitmesh(world, "purge", "--yes", *open_mesh(world.mesh).record.orphans).exit_code == 0
+        settle(world)
+        assert contents(old) == {}
+
+        new.remove_bucket(BUCKET)
+        assert world.pull("athens", world.pass_time(3600)).conditions and contents(new) == {}
+        restore(world, f"--at={point}")
+        settle(world)
+        assert contents(new) == {BUCKET: ["first"]}
+
+    for secret in (f"{APP}.objects", "spare@athens.admin"):
+        before = value_in_use(world.root("delphi"), world.files("refs/gitmesh/node/delphi"), secret)
+        assert gitmesh(world, "rotate", secret).exit_code == 0
+        settle(world)
+        after = value_in_use(world.root("delphi"), world.files("refs/gitmesh/node/delphi"), secret)
+        assert after.reveal() != before.reveal()
+
+    lost = plan_lost_services(
+        open_mesh(world.mesh), "athens", (), lambda _: Point(generation=1, time=0, id=point)
+    )
+    plans = {each.id: (each.parts, each.fresh) for each in lost}
+    assert plans[APP] == (("data", "objects"), ()) and plans["spare@athens"] == ((), ("data",))
