@@ -1,0 +1,162 @@
+"""One booted machine with a mesh, Caddy, DNS, a registry and backup storage.
+
+`python -m tests.apps.site FOLDER` keeps such a machine running until it is interrupted. Tests use it if
+GITMESH_APPS_SITE names that folder, and `FOLDER/sh 'COMMAND'` runs a command in its mesh repository.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from tests.apps.bundled import MODULES, load_scenario, read_module, select_images
+from tests.lab.enclosure import ENVIRONMENT, Enclosure, run_on_host
+from tests.lab.lab import lab
+from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
+from tests.lab.network import MESH
+from tests.lab.registry import Registry, push_image
+from tests.real import require
+
+NODE, ADDRESS, DOMAIN = FIRST_NODE, f"{MESH}.13", "example.org"
+PROVIDERS = {
+    "route": "caddy",
+    "postgres-database": "postgres",
+    "mariadb-database": "mariadb",
+    "redis": "redis",
+}
+"""The modules that applications share, by contract."""
+
+_SERVERS = f"{MESH}.1"
+_INIT = f"""\
+for each in /var/tmp /var/lib/mesh; do mkdir -p $each ~/disk$each && mount --bind ~/disk$each $each; done
+mount --bind ~/modules {MODULES}
+# Commands poll git while they wait, and a new SSH login for each poll would dominate the CPU time.
+printf 'ControlMaster auto\\nControlPath ~/.ssh/%%C\\nControlPersist yes\\n' >> ~/.ssh/config
+gitmesh init hellas --name hellas --domain {DOMAIN} --forge bare --origin ssh://git@{NODE}{REPO} \\
+    --approve merge --node {NODE} --address {ADDRESS}
+cd hellas && git init --object-format=sha1 -b main && git remote add origin ssh://git@{NODE}{REPO}
+gitmesh genesis
+gitmesh node add {NODE} --public {NODE}.{DOMAIN} --on .
+gitmesh assign gitmesh-git {NODE} --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh
+find modules -mindepth 1 -maxdepth 1 ! -name 'gitmesh-*' -exec rm -r {{}} +
+git add -A && git commit -qm 'Create the mesh' && git push -qu origin main && gitmesh deploy && gitmesh sync
+"""
+# The machine and every container trust Caddy's authority, which stands in for a public one.
+_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
+_TRUST = f"""\
+[containers]
+volumes = ["{_BUNDLE}:{_BUNDLE}:ro"]
+env = {[f"{each}={_BUNDLE}" for each in ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE")]}
+"""
+_AUTHORITY = "/var/lib/mesh/caddy/data/caddy/pki/authorities/local/root.crt"
+
+
+class Site:
+    """The operator's view of a running machine. All state is on the machine, so any process can attach."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.home = folder, folder / NODE / "home"
+        self.authority = self.home / "authority.crt"
+        self.enclosure = Enclosure(int((folder / "enclosure").read_text()))
+
+    def sh(self, script: str, check: bool = True) -> str:
+        """Run a script as root in the mesh repository, and return its output."""
+        return run_on_host([str(self.folder / "sh"), script], check=check, within=1500).said
+
+    def has(self, module: str) -> bool:
+        return (self.home / f"hellas/assignments/{NODE}/{module}.yaml").exists()
+
+    def add(self, module: str, *arguments: str) -> None:
+        """Add a bundled module and the providers that it requires, and wait until it is healthy."""
+        scenario = load_scenario(module)
+        contracts = [each.get("module") for each in read_module(module)["requires"].values()]
+        usual = [PROVIDERS[each] for each in contracts if each in PROVIDERS]
+        for provider in getattr(scenario, "PROVIDERS", usual):
+            if not self.has(provider):
+                self.add(provider)
+        if not self.has(module):
+            self._replace_images(module)
+            if hasattr(scenario, "prepare"):
+                scenario.prepare(self)
+            arguments = (*getattr(scenario, "ARGUMENTS", ()), *arguments)
+        self.sh(shlex.join(["gitmesh", "add", module, "--yes", "--no-password", *arguments]))
+
+    def deploy(self, message: str) -> None:
+        """Commit and push all changes, and wait until the node has applied them."""
+        self.sh(f"git add -A; git commit --allow-empty -qm {shlex.quote(message)}; git push -q; gitmesh sync")
+
+    def remove(self, module: str) -> None:
+        """Remove a module and its data."""
+        self.sh(f"gitmesh unassign {module} {NODE} --yes && rm -r modules/{module}")
+        self.deploy(f"Remove {module}")
+        if orphans := " ".join(re.findall(r"(?m)^(o\d+) ", self.sh("git fetch -q && gitmesh purge"))):
+            self.sh(f"gitmesh purge {orphans} --yes")
+            self.deploy(f"Purge {module}")
+            self.sh(f"gitmesh purge {orphans} --done")
+            self.deploy("Remove the purge requests")
+
+    def _replace_images(self, module: str) -> None:
+        """Point the machine's copy of the bundled module at images in the lab's registry."""
+        file = (
+            shutil.copytree(MODULES / module, self.home / "modules" / module, dirs_exist_ok=True)
+            / "module.yaml"
+        )
+        for reference, image in select_images(module).items():
+            pushed = push_image(
+                self.enclosure, self.folder, reference.partition("@")[0].partition("/")[2], image
+            )
+            file.write_text(re.sub(rf"{re.escape(reference)}(?![\w.@-])", pushed, file.read_text()))
+
+
+@contextmanager
+def boot_site(folder: Path) -> Iterator[Site]:
+    """Boot the machine in `folder`, which is deleted on exit."""
+    for program in ("dnsmasq", "rclone", "restic"):
+        require(shutil.which(program, path=ENVIRONMENT["PATH"]), f"{program} is not installed")
+    with lab(folder, {NODE: 13}) as booted:
+        machine, around, mesh = booted[NODE], booted.network.enclosure, LabMesh(booted)
+        Registry(booted)
+        names = (
+            "--no-resolv",
+            "--no-hosts",
+            "--local=/#/",
+            f"--local=/{DOMAIN}/",
+            f"--address=/{DOMAIN}/{ADDRESS}",
+        )
+        around.start("dnsmasq", "--no-daemon", "--conf-file=/dev/null", *names, log=folder / "dns.log")
+        storage = (f"--addr={_SERVERS}:8000", "--config=", "--cache-objects=false", str(folder / "backups"))
+        around.start("rclone", "serve", "restic", *storage, log=folder / "backups.log")
+        machine.write("etc/resolv.conf", f"nameserver {_SERVERS}\n")
+        machine.write("etc/containers/containers.conf.d/authority.conf", _TRUST)
+        shutil.copytree(MODULES, machine.home / "modules")
+
+        enter = shlex.join(["env", "-i", *map("=".join, ENVIRONMENT.items()), *machine.entry_command()])
+        (folder / "sh").write_text(
+            f'#!/bin/sh\nexec {enter} bash -eo pipefail -c "cd ~/hellas; ${{*:-bash}}"\n'
+        )
+        (folder / "sh").chmod(0o700)
+        (folder / "enclosure").write_text(str(around.first))
+
+        mesh.prepare()
+        mesh.sh(_INIT, folder="~")
+        site = Site(folder)
+        site.add("caddy")
+        site.sh(f"tee {_BUNDLE} ~/authority.crt < {_AUTHORITY}")
+        site.sh(f"gitmesh backup enable rest:http://{_SERVERS}:8000 --storage-key <(echo any:any) --wait 0")
+        site.sh("gitmesh sync")
+        yield site
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2 or Path(sys.argv[1]).exists():
+        sys.exit("pass a folder that does not exist yet; it is deleted on exit")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with suppress(KeyboardInterrupt), boot_site(Path(sys.argv[1]).absolute()):
+        print("ready", flush=True)
+        signal.pause()
