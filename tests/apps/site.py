@@ -81,7 +81,8 @@ class Site:
             if not self.has(provider):
                 self.add(provider)
         if not self.has(module):
-            self._replace_images(module)
+            for each in (module, *_list_spreads(module)):
+                self._replace_images(each)
             if hasattr(scenario, "prepare"):
                 scenario.prepare(self)
             arguments = (*getattr(scenario, "ARGUMENTS", ()), *arguments)
@@ -93,6 +94,8 @@ class Site:
 
     def remove(self, module: str) -> None:
         """Remove a module and its data."""
+        for each in _list_spreads(module):
+            self.sh(f"rm -rf spreads/{each}.yaml modules/{each}")
         self.sh(f"gitmesh unassign {module} {NODE} --yes && rm -r modules/{module}")
         self.deploy(f"Remove {module}")
         if orphans := " ".join(re.findall(r"(?m)^(o\d+) ", self.sh("git fetch -q && gitmesh purge"))):
@@ -114,12 +117,17 @@ class Site:
             file.write_text(re.sub(rf"{re.escape(reference)}(?![\w.@-])", pushed, file.read_text()))
 
 
+def _list_spreads(module: str) -> list[str]:
+    """Return the modules that `gitmesh add MODULE` also runs on every node."""
+    return [each.stem for each in (MODULES / module).glob("spreads/*.yaml")]
+
+
 @contextmanager
-def boot_site(folder: Path) -> Iterator[Site]:
-    """Boot the machine in `folder`, which is deleted on exit."""
+def boot_site(folder: Path, **spares: int) -> Iterator[Site]:
+    """Boot the machine in `folder`, which is deleted on exit, and `spares` with these host numbers."""
     for program in ("dnsmasq", "rclone", "restic"):
         require(shutil.which(program, path=ENVIRONMENT["PATH"]), f"{program} is not installed")
-    with lab(folder, {NODE: 13}) as booted:
+    with lab(folder, {NODE: 13, **spares}) as booted:
         machine, around, mesh = booted[NODE], booted.network.enclosure, LabMesh(booted)
         Registry(booted)
         names = (
@@ -132,7 +140,8 @@ def boot_site(folder: Path) -> Iterator[Site]:
         around.start("dnsmasq", "--no-daemon", "--conf-file=/dev/null", *names, log=folder / "dns.log")
         storage = (f"--addr={_SERVERS}:8000", "--config=", "--cache-objects=false", str(folder / "backups"))
         around.start("rclone", "serve", "restic", *storage, log=folder / "backups.log")
-        machine.write("etc/resolv.conf", f"nameserver {_SERVERS}\n")
+        for each in booted.machines.values():
+            each.write("etc/resolv.conf", f"nameserver {_SERVERS}\n")
         machine.write("etc/containers/containers.conf.d/authority.conf", _TRUST)
         shutil.copytree(MODULES, machine.home / "modules")
 
