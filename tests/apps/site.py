@@ -86,7 +86,9 @@ class Site:
             if hasattr(scenario, "prepare"):
                 scenario.prepare(self)
             arguments = (*getattr(scenario, "ARGUMENTS", ()), *arguments)
-        self.sh(shlex.join(["gitmesh", "add", module, "--yes", "--no-password", *arguments]))
+        self.sh(
+            shlex.join(["gitmesh", "add", module, f"--node={NODE}", "--yes", "--no-password", *arguments])
+        )
 
     def deploy(self, message: str) -> None:
         """Commit and push all changes, and wait until the node has applied them."""

@@ -17,13 +17,19 @@ quoted() {
 
 users() { gitea admin user list "$@" | sed -n 's/^[0-9][0-9]* *\([^ ]*\) .*/\1/p'; }
 
+# Single sign-on is configured last, because that needs an administrator.
+finish() {
+    if [ -d /run/secrets/sso ] || [ -e /etc/gitea/sso-applied ]; then exec /opt/mesh/sign-on; fi
+    exit 0
+}
+
 if [ ! -e "$unfinished" ]; then
     # A database without tables has no users to list.
     found=$(users --admin) || { gitea migrate; found=$(users --admin); }
-    [ -z "$found" ] || exit 0
+    [ -z "$found" ] || finish
     # A person's own account of that name keeps its password.
     found=$(users)
-    if grep -qix "$name" <<< "$found"; then exit 0; fi
+    if grep -qix "$name" <<< "$found"; then finish; fi
     touch "$unfinished"
 fi
 
@@ -51,3 +57,7 @@ header = "Content-Type: application/json"
 data = $(quoted "{\"source_id\": 0, \"login_name\": \"$name\", \"password\": $password}")
 END
 rm "$unfinished"
+trap - EXIT
+kill $!
+wait
+finish

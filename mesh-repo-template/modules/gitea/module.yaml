@@ -10,6 +10,7 @@ requires:
   objects:  {module: bucket, optional: true}
   stats:    {module: analytics-site, optional: true, domain: '${web:name}'}
   scraped:  {module: scrape-token, optional: true, address: '${http:address}'}
+  sso:      {module: oidc, optional: true, redirects: ['${web:url}/user/oauth2/sso/callback']}
   # Gitea encrypts stored data with this key, so it cannot be rotated.
   key:      {module: secret, takes: never}
   internal: {module: secret}
@@ -85,6 +86,25 @@ containers:
         env:
           GITEA__metrics__ENABLED: 'true'
           GITEA__metrics__TOKEN__FILE: {file: '${scraped:token}'}
+      sso:
+        env:
+          # These settings also apply to any OAuth2 source that you add yourself.
+          GITEA__oauth2_client__ENABLE_AUTO_REGISTRATION: 'true'
+          GITEA__oauth2_client__USERNAME: preferred_username
+          GITEA__oauth2_client__OPENID_CONNECT_SCOPES: '${sso:scopes}'
+          # An existing account with the same name or address is linked only after its password is entered.
+          GITEA__oauth2_client__ACCOUNT_LINKING: login
+        files:
+          /run/secrets/sso/id: '${sso:client-id}'
+          /run/secrets/sso/secret: '${sso:client-secret}'
+          # Gitea serves this discovery document to itself, so it can be configured while the provider is down.
+          # It logs "Unable to register source" at startup, and loads the document at the first sign-in.
+          /opt/gitea/custom/public/assets/sso.json:
+            json:
+              issuer: '${sso:issuer}'
+              authorization_endpoint: '${sso:authorization-url}'
+              token_endpoint: '${sso:token-url}'
+              userinfo_endpoint: '${sso:userinfo-url}'
 jobs:
   first-start:
     at: init
@@ -92,6 +112,7 @@ jobs:
     command: [/opt/mesh/first-start]
     files:
       /opt/mesh/first-start: {from: first-start.sh, mode: '0555'}
+      /opt/mesh/sign-on: {from: sign-on.sh, mode: '0555'}
       /run/secrets/admin: '${admin:value}'
 provides:
   forge-api:

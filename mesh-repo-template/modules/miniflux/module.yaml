@@ -3,6 +3,7 @@ about: A feed reader.
 requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
+  sso:      {module: oidc, optional: true, redirects: ['${web:url}/oauth2/oidc/callback']}
   # Read only when the user `admin` is created, so gitmesh refuses to rotate it. Miniflux recreates a missing `admin` at
   # every start. Remove CREATE_ADMIN before you rename or delete that user.
   admin:    {module: secret, takes: first-start}
@@ -24,6 +25,15 @@ containers:
     publish: [http]
     health: {http: {port: http, path: /healthcheck}, within: 60s}
     when:
+      sso:
+        env:
+          OAUTH2_PROVIDER: oidc
+          # Miniflux appends the path of the discovery document.
+          OAUTH2_OIDC_DISCOVERY_ENDPOINT: '${sso:issuer}'
+          OAUTH2_CLIENT_ID: '${sso:client-id}'
+          OAUTH2_CLIENT_SECRET_FILE: {file: '${sso:client-secret}'}
+          OAUTH2_REDIRECT_URL: '${web:url}/oauth2/oidc/callback'
+          OAUTH2_USER_CREATION: '1'
       scraped:
         env:
           METRICS_COLLECTOR: '1'
