@@ -54,6 +54,9 @@ def assign(assignments: dict[str, Any], module: str, with_optional: bool = False
             values[f"{name}.name"] = f"{module}-{name}.example.org"
         elif requirement.get("host") == "access":
             place[name] = f"/srv/{module}/{name}"
+        elif requirement.get("host") == "device":
+            place[name] = f"/dev/{name}"
+            assignments[module].setdefault("grants", []).append(f"device:{name}")
         elif "operator" in requirement and "default" not in requirement:
             values[name] = _EXAMPLES.get(requirement["operator"].get("format"), "example")
 

@@ -46,7 +46,7 @@ containers:
           scrape_configs:
             - job_name: 'password/${consumer:as}'
               metrics_path: '${consumer:path}'
-              basic_auth: {username: '${consumer:user}', password: '${consumer:password}'}
+              basic_auth: {username: '${consumer:user}', password: '${consumer:prefix}${consumer:password}'}
               static_configs: [{targets: ['${consumer:address}'], labels: {job: '${consumer:as}'}}]
     mounts:
       /prometheus: data

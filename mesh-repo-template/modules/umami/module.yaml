@@ -1,3 +1,4 @@
+# Self-hosted Umami 2 has no single sign-on, mail, metrics endpoint or file storage to connect.
 module: umami
 about: Web analytics without cookies.
 requires:

@@ -3,7 +3,7 @@
 # mesh gives, or gave at the last start; all other settings stay.
 unsave() { sed -i -E "s/^( *\"($1)\": ).*[^,](,?)\$/\1null\3/" /data/config.json; }
 
-given=$(env | sed -nE 's/^(ADMIN_TOKEN|DOMAIN|IP_HEADER|SMTP_[A-Z]+)(_FILE)?=.*/\1/p' | tr 'A-Z\n' 'a-z|')
+given=$(env | sed -nE 's/_FILE=/=/; s/^(ADMIN_TOKEN|DOMAIN|IP_HEADER|SMTP_[A-Z]+|SSO_[A-Z_]+)=.*/\1/p' | tr 'A-Z\n' 'a-z|')
 if [ -f /data/config.json ]; then
     unsave "$given$(cat /data/given-by-mesh 2> /dev/null || echo -)"
     # Vaultwarden does not start with a second factor by mail and no way to send it.

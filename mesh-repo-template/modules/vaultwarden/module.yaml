@@ -4,6 +4,9 @@ requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
   smtp:     {module: smtp, optional: true, trusts-certificate: true}
+  # Every user of the provider can create a vault, and still needs a master password. A pending invitation goes to the
+  # first user who signs in with its address. Source: https://github.com/dani-garcia/vaultwarden/blob/1.36.0/.env.template
+  sso:      {module: oidc, optional: true, redirects: ['${web:url}/identity/connect/oidc-signin']}
   # The token for the `/admin` page, where you invite users.
   admin:    {module: secret}
   data:     {host: directory, owner: '1000:1000', mode: '0700'}
@@ -29,6 +32,16 @@ containers:
     publish: [http]
     health: {http: {port: http, path: /alive}, within: 60s}
     when:
+      sso:
+        env:
+          SSO_ENABLED: 'true'
+          SSO_AUTHORITY: '${sso:issuer}'
+          SSO_CLIENT_ID: '${sso:client-id}'
+          SSO_CLIENT_SECRET_FILE: {file: '${sso:client-secret}'}
+          # A provider may let users choose their address, so do not link existing vaults by it.
+          SSO_SIGNUPS_MATCH_EMAIL: 'false'
+          # Not every provider issues the refresh tokens that would keep a session alive.
+          SSO_AUTH_ONLY_NOT_SESSION: 'true'
       smtp:
         env:
           SMTP_HOST: '${smtp:host}'
