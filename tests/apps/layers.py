@@ -80,18 +80,19 @@ def _locked(layer: Path) -> Iterator[Path]:
 
 def _pack(layer: Path) -> None:
     """Archive the layer, translating the deletion markers of overlayfs into those of OCI images."""
-    files, opaque = (layer / "files").resolve(), []
+    files, markers = (layer / "files").resolve(), []
 
-    def translate(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+    def translate(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
         path = Path(entry.name)
         if entry.ischr() and not entry.devmajor:
-            return tarfile.TarInfo(str(path.with_name(f".wh.{path.name}")))
+            markers.append(tarfile.TarInfo(str(path.with_name(f".wh.{path.name}"))))
+            return None
         if entry.isdir() and "trusted.overlay.opaque" in os.listxattr(files / path):
-            opaque.append(tarfile.TarInfo(f"{path}/.wh..wh..opq"))
+            markers.append(tarfile.TarInfo(f"{path}/.wh..wh..opq"))
         return entry
 
     with tarfile.open(layer / "archive", "w", format=tarfile.GNU_FORMAT) as archive:
         archive.add(files, ".", filter=translate)
-        for each in opaque:
+        for each in markers:
             archive.addfile(each)
     (layer / "descriptor").write_text(json.dumps(store_blob(layer / "archive", "layer.v1.tar")))
