@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -33,6 +34,7 @@ from gitmesh.cli.output.progress import progress_line
     metavar="SECONDS",
     help="Time between refreshes with --serve.",
 )
+@click.option("--as-node", is_flag=True, help="On a node, read git with the node's key instead of a clone.")
 @repo_option
 @credentials_option
 @format_option
@@ -41,6 +43,7 @@ def overview(
     serve: bool,
     port: int,
     interval: int,
+    as_node: bool,
     repo: Path | None,
     credentials: Path | None,
     form: str,
@@ -61,9 +64,15 @@ def overview(
         result = {"v": 1, "url": url, "written": len(files), "removed": removed}
         click.echo(json.dumps(result) if form == "json" else f"{text}\nopen {url}")
 
-    with report_errors_as(form):
+    with report_errors_as(form), ExitStack() as stack:
         if folder is None and not serve:
             raise UsageError("pass a directory to write the site to, or --serve", "gitmesh overview --serve")
+        if as_node:
+            from gitmesh.app.overview.node_clone import node_clone
+
+            if repo or credentials:
+                raise UsageError("--as-node cannot be combined with --repo or --credentials")
+            repo, credentials = stack.enter_context(node_clone(Path("/")))
         with progress_line() as on_progress:
             snapshot = collect_snapshot(repo, credentials, on_progress=on_progress)
             on_progress("rendering pages")
