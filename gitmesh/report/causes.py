@@ -350,11 +350,13 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
     down = {each.subject for each in conditions if each.reason is Reason.BACKEND_DOWN}
     cut = {(each.subject, each.on) for each in conditions if each.reason in _UNREACHABLE}
     dead = root.reason in (Reason.NODE_SILENT, Reason.NODE_LEFT) and bool(cut)
+    stopped = {each.subject for each in conditions if each.reason in _UNHEALTHY} | {on for _, on in cut}
     broken_uses = [
         use
         for use in serves
         if use.provider in down
         or (use.consumer, use.provider) in cut
+        or (use.sign_in and use.provider in stopped)
         or (dead and _breaks_remote_consumer(use))
     ]
     named = {root.subject, *(each.consumer for each in broken_uses)}
@@ -380,4 +382,6 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
 
 def _breaks_remote_consumer(use: Use) -> bool:
     """Return whether losing the provider's node breaks a consumer on another node."""
-    return (use.needed or use.route) and subject_node(use.consumer) != subject_node(use.provider)
+    return (use.needed or use.route or use.sign_in) and subject_node(use.consumer) != subject_node(
+        use.provider
+    )

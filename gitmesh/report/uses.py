@@ -24,6 +24,8 @@ class Use(Struct, frozen=True):
     provider: str
     needed: bool = False
     route: bool = False
+    sign_in: bool = False
+    """Whether the provider signs in the visitors of the consumer's route."""
 
 
 def uses_of(declarations: Iterable[Declaration | DeclarationOutline], record: Record) -> tuple[Use, ...]:
@@ -36,9 +38,17 @@ def uses_of(declarations: Iterable[Declaration | DeclarationOutline], record: Re
         if provision.adapter == "edge"
         for consumer in provision.consumers
     }
+    sign_ins = {f"{each}-sign-in" for each in routes}
     vault = record.holders.get("mesh-vault")
     return tuple(
-        Use(id_, name, provider, provider in specs[id_].needs, f"{id_}.{name}" in routes)
+        Use(
+            id_,
+            name,
+            provider,
+            provider in specs[id_].needs,
+            f"{id_}.{name}" in routes,
+            f"{id_}.{name}" in sign_ins,
+        )
         for id_ in sorted(specs)
         for name, provider in sorted(record.of(id_).providers.items())
         if provider != vault
@@ -49,10 +59,13 @@ def describe_losses(uses: Iterable[Use]) -> Iterator[str]:
     """Yield one clause per kind of lost requirement, such as `gitea and umami have no database`."""
     kinds: dict[str, dict[str, None]] = {}
     for each in uses:
-        kinds.setdefault("" if each.route else each.requirement, {})[each.consumer] = None
+        kinds.setdefault("" if each.route else _NO_SIGN_IN if each.sign_in else each.requirement, {})[
+            each.consumer
+        ] = None
     for what, consumers in sorted(kinds.items(), key=lambda item: not item[0]):
         has = f"{'has' if len(consumers) == 1 else 'have'} no {what}"
         yield f"{join_with_and(consumers)} {has if what else _NO_ROUTE}"
 
 
+_NO_SIGN_IN = "sign-in, so visitors are denied"
 _NO_ROUTE = "cannot be reached from outside"

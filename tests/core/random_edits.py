@@ -16,11 +16,17 @@ from gitmesh.repo.yaml.cache import Cache
 from tests.cases.test_cases import HERE, mesh_files
 from tests.core.data.histories import possible_facts
 from tests.core.optional_services import FILES as OPTIONAL_SERVICES
+from tests.template import TEMPLATE
 
 Documents = dict[str, Any]
 """Files by path, as bytes or as JSON values."""
 
 GIT_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIEg3N5sBGa1mnqzSZ4hSQIeWhA6XUiLAyRnh4fMLBbXM"
+GATE = b"""\
+module: gate
+requires: {http: {host: port}}
+provides: {forward-auth: {serves: {address: '${http:address}'}}}
+"""
 SERVERS = {
     "postgres@n0": "the-base",
     "second@n1": "the-base",
@@ -70,6 +76,12 @@ def initial_mesh(random: Random) -> Documents:
     found |= {f"assignments/n{number}/app.yaml": app_file(random) for number in range(4, 10)}
     found |= {path: text.encode() for path, text in OPTIONAL_SERVICES.items()}
     found["assignments/n8/wiki.yaml"] = {"auto-use": True}
+    found |= {
+        path: (TEMPLATE / path).read_bytes().replace(b"  proxy: {type: string}\n", b"")
+        for path in ("contracts/route.yaml", "contracts/forward-auth.yaml")
+    }
+    found |= {"modules/gate/module.yaml": GATE, "assignments/n1/gate.yaml": {"place": {}}}
+    found["assignments/n5/app.yaml"]["values"]["web.sign-in"] = True
     found["nodes/n4.yaml"]["labels"] = ["canary", "big"]
     return found | {"assignments/n9/mail.yaml": {"uses": []}, "rotations.yaml": {}}
 
@@ -103,6 +115,9 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
         "shared value": lambda: files.update({"values/app.yaml": {"labels": {"big": {"workers": number}}}}),
         "setting": lambda: toggle(app["values"], "env.EXTRA", "x"),
         "shared setting": lambda: files.update({"values/app.yaml": {"mesh": {"env.EXTRA": f"x{number}"}}}),
+        "sign-in": lambda: toggle(app["values"], "web.sign-in", True),
+        "sign-in port": lambda: files["assignments/n1/gate.yaml"]["place"].update(http=30000 + number),
+        "certificate": lambda: toggle(app["values"], "web.certificate", "relay"),
         "label": lambda: toggle(node, "labels", ["big"]),
         "assign": lambda: files.setdefault(target, app_file(random)),
         "unassign": lambda: files.pop(path) if "/n4/" not in path else None,

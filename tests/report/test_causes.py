@@ -45,7 +45,7 @@ def unreachable_conditions(reason: Reason, who=APPS, whom: str = DATABASE) -> li
     return [failed(each, reason, f"can't reach {whom}: no answer at 10.7.0.12:5432", on=whom) for each in who]
 
 
-def build_overview(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
+def build_overview(nodes=NODES, ages=None, paused=(), uses=USES, **conditions) -> Overview:
     """Return the overview for nodes that report `conditions`.
 
     Unless `ages` overrides it, those nodes reported just now and the others at 12:38.
@@ -62,12 +62,19 @@ def build_overview(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
         found.append(read_report(report, approved, ids, record=RECORD, now=NOW))
     nodes = with_neighbour_reports(found, NOW)
     return Overview.of(
-        MeshStatus("hellas", 1, "c" * 40, nodes, now=NOW, approved=NOW - 600, uses=USES, vault=VAULT)
+        MeshStatus("hellas", 1, "c" * 40, nodes, now=NOW, approved=NOW - 600, uses=uses, vault=VAULT)
     )
 
 
 def sentences(overview: Overview) -> list[str]:
     return [f"{each.condition.severity} {describe_cause(each)}" for each in overview.causes]
+
+
+def test_failed_sign_in_server_affects_only_protected_routes() -> None:
+    uses = [*USES, Use(APPS[0], "web-sign-in", "sso@delphi", sign_in=True)]
+    nodes = NODES | {"delphi": (EDGE, VAULT, "sso@delphi")}
+    (cause,) = build_overview(nodes, uses=uses, delphi=[failed("sso@delphi", Reason.CONTAINER_ENDED)]).causes
+    assert (cause.condition.subject, cause.affects) == ("sso@delphi", APPS[:1])
 
 
 def test_healthy_status_has_three_lines() -> None:

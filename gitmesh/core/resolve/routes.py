@@ -9,7 +9,13 @@ from gitmesh.core.model.format_versions import V0_3, can_read, release_needed
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
-from gitmesh.core.model.route import FORWARD_AUTH, OPTIONS, has_options, implied_requirements
+from gitmesh.core.model.route import (
+    FORWARD_AUTH,
+    OPTIONS,
+    has_options,
+    implied_requirements,
+    sign_in_requirement,
+)
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.choose import ADD_SIGN_ON
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
@@ -76,6 +82,10 @@ def _option_problems(
         yield Code.ROUTE_BAD, ask, f"{route.by} cannot apply `{ask}`", fix
     if "sign-in" in options and FORWARD_AUTH not in mesh.contracts and not mesh.broken:
         yield Code.NO_PROVIDER, "sign-in", f"no assignment provides `{FORWARD_AUTH}`", ADD_SIGN_ON
+    server = draft.bindings.get((route.consumer.id, sign_in_requirement(route.requirement).name))
+    if server and server.by == route.consumer.id:
+        fix = Fix("leave the sign-in page open, or restrict it with `allow`", f"{set_command}.sign-in false")
+        yield Code.ROUTE_BAD, "sign-in", "the sign-on provider cannot be behind its own sign-in", fix
     if "groups" in options and "sign-in" not in options:
         fix = Fix("require sign-in, or set `groups` to []", f"{set_command}.sign-in true")
         yield Code.ROUTE_BAD, "groups", "the route admits everyone, because `groups` needs `sign-in`", fix

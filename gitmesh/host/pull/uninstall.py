@@ -35,6 +35,7 @@ from gitmesh.host.runtimes.base import FILES, SECRETS
 from gitmesh.host.runtimes.images import remove_all_images
 from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
 from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
+from gitmesh.host.runtimes.port_guard import install_guard
 from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
@@ -201,6 +202,8 @@ def uninstall(
         remove_drop_ins(root, () if kept_in else started)
         for path in filter(root.exists, map(init_job_rerun.restart_count_file, started)):
             root.remove(path)
+        if not kept_in:
+            install_guard(root, {})
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)
     if live:

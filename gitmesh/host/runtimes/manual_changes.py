@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import run
 from gitmesh.host.runtimes.podman_state import UnitState
-from gitmesh.host.runtimes.units import ETC_UNITS, is_managed_unit
+from gitmesh.host.runtimes.units import ETC_UNITS, GUARD_DROP_IN, is_managed_unit
 
 _STOPPED = "run/gitmesh/stopped"
 """One file per unit that records who stopped it. The journal omits that, and its entries expire."""
@@ -46,7 +46,9 @@ def blocking_override(root: RootDir, unit: str, state: UnitState) -> str:
 
 def manual_additions(root: RootDir, unit: str, state: UnitState) -> Iterator[str]:
     """Yield a note for each drop-in or replacement file of a unit."""
-    yield from (f"the drop-in {each} extends {unit}" for each in state.drop_ins)
+    yield from (
+        f"the drop-in {each} extends {unit}" for each in state.drop_ins if not each.endswith(GUARD_DROP_IN)
+    )
     if _is_unit_file_replaced(root, unit, state):
         yield f"{state.fragment} replaces gitmesh's unit; to restore the unit, run: systemctl revert {unit}"
 

@@ -19,7 +19,7 @@ from gitmesh.host.node.firewall import blocking_rules
 from gitmesh.host.node.port_probe import PortProbe, ports_unchanged
 from gitmesh.host.node.programs import podman, run, systemctl
 from gitmesh.host.runtimes.dns import Lookup, failed_lookups
-from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
+from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, lacks_guard_rules
 
 if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json
@@ -105,6 +105,7 @@ class PodmanSnapshot(Struct, frozen=True):
             not ports_unchanged(self.published)
             or failed_lookups(self.lookups)
             or clients_without_rules(self.translated)
+            or lacks_guard_rules()
             or (self.job_images and run("podman", "image", "inspect", *self.job_images).returncode)
             or (self.bridged and any(self.public or each.blocks_outbound for each in blocking_rules()))
         ):

@@ -107,6 +107,7 @@ def test_sign_in_is_refused_unless_it_can_be_enforced() -> None:
     caddy = "modules/caddy/module.yaml"
     for files, code in (
         ({GATE_FILE: ""}, Code.NO_PROVIDER),
+        ({"modules/app/module.yaml": APP.replace("{api:", "{forward-auth:")}, Code.ROUTE_BAD),
         (
             dict.fromkeys((GATE_FILE, "modules/gate/module.yaml", "contracts/forward-auth.yaml"), ""),
             Code.NO_PROVIDER,

@@ -22,6 +22,9 @@ from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
+from gitmesh.host.runtimes.port_guard import guard_files, install_guard
+from gitmesh.host.runtimes.units import MeshOwner
 from gitmesh.trust.documents import ApplyFailure
 
 
@@ -48,6 +51,8 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     held = held_assignments(rollout, bundle.declaration)
     # The older formats cannot distinguish a new service from a new node, which must start its services.
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
+    # Before a protected service starts, and again once the services that leave have stopped.
+    _guard_ports(node, runtime, bundle.declaration)
     summary = apply_or_roll_back(
         node.root,
         runtime,
@@ -62,6 +67,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
             not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
         ),
     )
+    network.failed += _guard_ports(node, runtime, bundle.declaration)
     if rollout is not None:
         restart_healthy_periods(node.state, rollout, summary, node.now)
         summary = replace(summary, held=(*summary.held, *sorted(unstarted)))
@@ -87,6 +93,21 @@ def _preserve_renamed(
         if not each.containers and any(one.location in places for one in each.directories.values())
     }
     return replace(filled, untouched=filled.untouched | (renamed - filled.declared))
+
+
+def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> list[ApplyFailure]:
+    """Guard the declared ports, and those of services that still run here, as they do during a move."""
+    if not runtime.starts_containers:
+        return []
+    specs = dict(declaration.assignments)
+    try:
+        for id_ in set(node.applied_ids()) - specs.keys() if node.root.exists(GUARD_SCRIPT) else ():
+            if (earlier := node.applied_declaration(id_)) and id_ in earlier.assignments:
+                specs[id_] = earlier.assignments[id_]
+        install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs))
+    except (ContainerError, OSError) as error:
+        return [ApplyFailure("nftables", f"cannot close the ports behind protected routes: {error}")]
+    return []
 
 
 def _apply_wireguard(node: LocalNode, declaration: Declaration) -> Notes:

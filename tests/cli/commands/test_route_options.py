@@ -1,0 +1,29 @@
+"""`gitmesh set` with a route's lists and certificate."""
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
+from tests.certificates import self_signed
+
+
+@pytest.mark.integration
+def test_only_a_usable_certificate_is_stored_and_it_leaves_with_its_option(world, monkeypatch):
+    def set_option(*arguments, given=None):
+        return CliRunner().invoke(cli, ["set", "gitea@athens", *arguments], input=given).exit_code
+
+    monkeypatch.chdir(world.mesh)
+    before, good = set(open_mesh(None).mesh.handed), self_signed("*.example.org")
+    without_key = good.partition(b"-----BEGIN PRIVATE")[0]
+    for bad in (without_key, without_key + self_signed("other.org"), self_signed("a.org", days=-1)):
+        assert set_option("web.certificate", "--secret", given=bad) == 3
+    assert set_option("web.certificate", "own.pem") == 2
+    for _ in range(2):
+        assert set_option("web.certificate", "--secret", given=good) == 0
+    assert len(open_mesh(None).mesh.handed.keys() - before) == 1
+    assert set_option("web.aliases", "*.a.example.org, b.example.org") == 0
+    values = open_mesh(None).mesh.assignments["gitea@athens"].values
+    assert values["web.aliases"] == ["*.a.example.org", "b.example.org"]
+    assert [set_option(each, "--unset") for each in ("web.aliases", "web.certificate")] == [0, 0]
+    assert set(open_mesh(None).mesh.handed) == before
