@@ -218,7 +218,7 @@ def test_secrets_are_generated_or_supplied_and_never_written(folder: Path) -> No
     assert list(web["when"]) == ["smtp-password"]
     assert web["command"] == ["sh", "-c", 'exec serve --token "$TOKEN" --at 80']
     assert cache["command"] == ["sh", "-c", "exec redis-server --save '' --requirepass \"$CACHE_PASSWORD\""]
-    assert cache["health"]["command"] == ["sh", "-c", "redis-cli -a $${CACHE} ping"]
+    assert cache["health"]["command"] == ["sh", "-c", "redis-cli -a $${CACHE_PASSWORD} ping"]
     assert not done.leaked_secret_at
     assert "GMCANARY" not in format_document(done.module).decode() + str(done.ledger)
 

@@ -74,7 +74,7 @@ def test_shared_env_file_does_not_make_a_secret_internal(folder):
     env = "SCRAPER_PASSWORD=GMCANARY1\nCAMERA=rtsp://a:GMCANARY2@192.0.2.1/\nOTP_SECRET=GMCANARY3\n"
     done = draft_compose(folder, both, __env=env)
     assert "uses the old value" in ledger_messages(done, Disposition.ASKS)["SCRAPER_PASSWORD"]
-    assert done.module["requires"]["camera"]["source"] == "operator"
+    assert done.module["requires"]["camera-password"]["source"] == "operator"
     assert done.module["requires"]["otp-secret"]["takes"] == "never"
 
 
