@@ -24,9 +24,10 @@ from gitmesh.api.results import (
     to_diagnostics,
     to_plan_step,
 )
+from gitmesh.app.bundled import assign_with_copy
 from gitmesh.app.status import read_status
 from gitmesh.app.workspace.arguments import require_assignment, validate_value
-from gitmesh.app.workspace.assign import AssignOptions, assign_module
+from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.assignment_edits import pin_provider, set_assignment_value, unassign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.check import check_checkout
@@ -171,7 +172,7 @@ class Workspace:
                 without=tuple(without),
                 auto_use=auto_use,
             )
-            edit, _ = assign_module(self._editable(), module, node, options, typed_values=values)
+            edit, _ = assign_with_copy(self._editable(), module, node, options, typed_values=values)
             return self._apply(edit)
 
     def unassign(self, assignment: str) -> tuple[str, ...]:

@@ -11,17 +11,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh import fsops
+from gitmesh.app.add_draft import Addition, DraftListener, changed_paths
+from gitmesh.app.add_wiring import Connection, connections
+from gitmesh.app.bundled import untested_notes, update_notes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import Route, route_to
 from gitmesh.app.nodes.await_service import await_service
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.workspace.add_commit import AddCommit
-from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.pull_requests import PushedBranch, ensure_pull_request, propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 
 
@@ -49,6 +51,7 @@ class AddResult(Struct, frozen=True, kw_only=True):
     secret: str | None = None
     password: str | None = None
     pull_request: PushedBranch | None = None
+    connections: Sequence[Connection] = ()
     notes: Sequence[str] = ()
     next: Sequence[str] = ()
 
@@ -91,10 +94,16 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
         name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
     )
     node, after = addition.prepare(request.node)
+    wired = list(connections(after.resolve()[0], f"{name}@{node}"))
+    providers = (module_of(each.provider) for each in wired if each.provider)
+    notes = [*untested_notes(after, name), *update_notes(after, (name, *providers))]
+    listener.assignment_completed(notes)
     _commit(addition, after, own, node, listener)
     if request.pull_request and own.unpushed():
-        return _pull_request_result(own, node, propose_commits(own, own.title(node)))
-    added = _push(own, branch, node, listener) or _wait_until_running(request, after, node, listener)
+        added = _pull_request_result(own, node, propose_commits(own, own.title(node)))
+    else:
+        added = _push(own, branch, node, listener) or _wait_until_running(request, after, node, listener)
+    added = replace(added, connections=wired, notes=[*notes, *added.notes])
     if added.secret is None:
         return added
     return _with_password(

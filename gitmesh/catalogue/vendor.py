@@ -102,9 +102,12 @@ def changed_paths(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
     ]
 
 
-def diff(before: Mapping[str, bytes], after: Mapping[str, bytes], name: str) -> tuple[list[str], int]:
-    """Return the lines of a truncated unified diff and the number of omitted lines."""
-    folder = f"catalogue/{name}"
+def diff(before: Mapping[str, bytes], after: Mapping[str, bytes], name: str = "") -> tuple[list[str], int]:
+    """Return the lines of a truncated unified diff and the number of omitted lines.
+
+    Paths are relative to the catalogue `name`, or else to the mesh.
+    """
+    folder = name and f"catalogue/{name}/"
     lines = [
         line for path, _ in changed_paths(before, after) for line in _diff_file(before, after, folder, path)
     ]
@@ -119,9 +122,9 @@ def _diff_file(before: Mapping[str, bytes], after: Mapping[str, bytes], folder: 
     try:
         one, other = (files.get(path, b"").decode().splitlines() for files in (before, after))
     except UnicodeDecodeError:
-        return [f"binary file {folder}/{path} differs"]
-    old = f"a/{folder}/{path}" if path in before else "/dev/null"
-    new = f"b/{folder}/{path}" if path in after else "/dev/null"
+        return [f"binary file {folder}{path} differs"]
+    old = f"a/{folder}{path}" if path in before else "/dev/null"
+    new = f"b/{folder}{path}" if path in after else "/dev/null"
     return list(difflib.unified_diff(one, other, old, new, lineterm=""))
 
 

@@ -46,11 +46,12 @@ def modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return mesh.modules
 
 
-@_completer
-def addable_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
+def addable_modules(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the mesh's modules and the bundled ones, which are also known outside a mesh."""
     from gitmesh.app.workspace.shipped import shipped_modules
 
-    return (*mesh.modules, *shipped_modules())
+    bundled = (name for name in shipped_modules() if name.startswith(incomplete))
+    return sorted({*bundled, *modules(ctx, parameter, incomplete)})
 
 
 @_completer

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.model.mesh import Json, Mesh, Node
 from gitmesh.images import registry, tags, unmounted_paths
@@ -64,6 +65,7 @@ class ImageUpdate(Struct, frozen=True):
     """Warnings about module settings that fit the old image but not the new one."""
     warning: str = ""
     """A warning that the image may not support a node's architecture."""
+    remote: RemoteImage | None = None
 
     @property
     def changes(self) -> bool:
@@ -74,9 +76,14 @@ class ImageUpdate(Struct, frozen=True):
         """Return the module file `blob` with this update applied. Raises `UneditableError`."""
         line = self.line
         name = line.image.partition("@")[0].removesuffix(f":{line.tag}")
-        blob = put(blob, [*line.keys, "image"], f"{name}:{self.tag}@{self.digest}")
-        version = _upgrade_version(str(line.upgrade.get("version", "")), line.tag, self.tag)
-        return blob if version is None else put(blob, [*line.keys, "upgrade", "version"], version)
+        return with_image(blob, line, f"{name}:{self.tag}@{self.digest}")
+
+
+def with_image(blob: bytes, line: ImageLine, image: str) -> bytes:
+    """Return the module file with another image and its `upgrade.version`. Raises `UneditableError`."""
+    blob = put(blob, [*line.keys, "image"], image)
+    version = _upgrade_version(str(line.upgrade.get("version", "")), line.tag, replace(line, image=image).tag)
+    return blob if version is None else put(blob, [*line.keys, "upgrade", "version"], version)
 
 
 def _upgrade_version(current: str, old: str, new: str) -> str | None:
@@ -222,4 +229,6 @@ def _update_to_tag(line: ImageLine, tag: str, mesh: Mesh, major: str | None = No
         alone = f"{image} is built only for {seen.architectures[0]}"
         warning = f"{alone}, and {files}; set `machine: {{arch: …}}` to the node's `uname -m` output"
     stale = _stale_setting_warnings(line, seen, mesh)
-    return ImageUpdate(line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning)
+    return ImageUpdate(
+        line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning, remote=seen
+    )

@@ -19,7 +19,8 @@ class VendorResult(Struct, frozen=True):
     name: str
     remote: str
     was: str | None
-    commit: str
+    commit: str | None
+    """None for the definitions that are bundled with gitmesh."""
     sha256: str
     changes: Sequence[tuple[str, str]]
     """The path and action of each changed file in the mesh repository."""
@@ -28,10 +29,15 @@ class VendorResult(Struct, frozen=True):
     planned: MeshPlan | None = None
     """The plan of this update alone, or None if the mesh is refused before or after it."""
     record: str = ""
+    conflicts: Sequence[str] = ()
+    """The files in which local edits conflict with the update."""
 
 
 def heading(update: VendorResult) -> str:
     """Return a line with the catalogue's name, old and new commits, and remote."""
+    if update.commit is None:
+        conflicts = f"; your edits conflict in {', '.join(update.conflicts)}" if update.conflicts else ""
+        return f"merged with the definitions of {update.remote}{conflicts}"
     was = f"{update.was[:12]} -> " if update.was else ""
     return f"catalogue {update.name}: {was}{update.commit[:12]} of {update.remote}"
 
@@ -71,7 +77,7 @@ def as_json(update: VendorResult, refusals: Sequence[Refusal], files: Mapping[st
     """Return the update as one line of JSON, in version 1 of the schema."""
     result: dict[str, Json] = {
         "v": 1,
-        "result": "refused" if refusals else "resolved",
+        "result": "refused" if refusals or update.conflicts else "resolved",
         "catalogue": update.name,
         "from": update.remote,
         "was": update.was,
@@ -79,6 +85,7 @@ def as_json(update: VendorResult, refusals: Sequence[Refusal], files: Mapping[st
         "sha256": update.sha256,
         "changes": [{"file": path, "action": action} for path, action in update.changes],
         "diff": list(update.diff),
+        "conflicts": list(update.conflicts),
         "left": update.left,
         "plan": None if update.planned is None else plan.as_json(update.planned, None, None, update.record),
         "refusals": json.refused_result(refusals, files)["refusals"],

@@ -286,7 +286,7 @@ def test_a_pin_of_digits_is_text(digits: str) -> None:
 
 
 def test_missing_duplicate_or_invalid_pin_fails(mesh: Path, shop: Path) -> None:
-    assert "catalogues: none" in run(mesh, "update", code=2).output
+    assert "catalogues: none" in run(mesh, "update", "--pinned", code=2).output
     vendor(mesh, shop)
     assert "gitmesh catalogue update shop" in vendor(mesh, shop, code=2).output
     assert "did you mean `shop`" in run(mesh, "update", "shpo", code=2).output

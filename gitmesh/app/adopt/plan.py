@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -31,6 +32,7 @@ from gitmesh.app.adopt.summary import (
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
+from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS, shipped_files
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.mesh import Json
 
@@ -55,7 +57,14 @@ def plan_adoption(checkout: Checkout, node: str, source: Path | None, pairs: Ite
     inspected = [each for each in inspected if each not in one_offs]
     running = [each for each in inspected if each.runs]
     require_readable_imports(checkout, running)
-    before, (modules, drafted) = checkout, draft_missing_modules(checkout, node, matches, inspected)
+    # `gitmesh start` leaves these modules out, but their containers must still be recognised.
+    bundled = {
+        name: shipped_files(checkout, name)
+        for name in STARTER_APPLICATIONS
+        if not checkout.has_module_files(name)
+    }
+    before, checkout = checkout, checkout.with_files(ChainMap(*bundled.values()))
+    modules, drafted = draft_missing_modules(checkout, node, matches, inspected)
     report: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)
     if any(each not in checkout.mesh.modules for each in matches.values()):
@@ -66,6 +75,8 @@ def plan_adoption(checkout: Checkout, node: str, source: Path | None, pairs: Ite
         adoptions, rest = match_containers(checkout, node, running, matches)
     check_remaining_clients(adoptions, rest, matches)
     adopted = [each for each in adoptions if not each.blockers]
+    for each in adopted:
+        modules = bundled.get(each.module, {}) | modules
     drafts = {f"{each.module}@{node}": draft_adopted_assignment(checkout, node, each) for each in adopted}
     placed, _ = checkout.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
     for each in adopted:

@@ -12,6 +12,7 @@ from gitmesh import __version__, fsops
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.shipped import STARTER_MODULES
 from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import stamped
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.model.wireguard import free_address, free_network
@@ -73,7 +74,7 @@ def mesh_files(options: InitOptions) -> dict[str, bytes]:
     ]
     found += [template / name for name in _TEMPLATE_FILES]
     found += [template / ".github/renovate.json"] if options.forge == "github" else []
-    files = {each.relative_to(template).as_posix(): each.read_bytes() for each in found}
+    files = stamped({each.relative_to(template).as_posix(): each.read_bytes() for each in found})
     files["README.md"] = _render_readme(options).encode()
     files[f"nodes/{options.node}.yaml"] = _render_node_yaml(options).encode()
     for name in (

@@ -13,6 +13,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_n
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
+from gitmesh.catalogue.bundled import definitions
 from gitmesh.catalogue.lint import DEFINITIONS, LintResult
 from gitmesh.catalogue.lint import lint as linted
 from gitmesh.catalogue.retired import retired_uses
@@ -113,6 +114,14 @@ def prepare_update(
     return _fetch_change(checkout, name, old_pin, old_pin.remote, old_pin.commit if pinned else commit)
 
 
+def selects_bundled(checkout: Checkout, name: str | None) -> bool:
+    """Return whether an update of `name`, or without a name, is for the mesh's own definitions."""
+    pins = _read_pins(checkout)
+    if name is None:
+        return not pins
+    return name not in pins and (not pins or name in definitions(checkout.files).values())
+
+
 def remove_catalogue(checkout: Checkout, name: str) -> MeshEdit:
     """Return the edit that removes a catalogue. Raises RefusedError if the mesh still uses it."""
     pins = _read_pins(checkout)
@@ -123,7 +132,7 @@ def remove_catalogue(checkout: Checkout, name: str) -> MeshEdit:
     }
     with edit_errors(FILE):
         changes[FILE] = drop(checkout.files[FILE], [name]) if len(pins) > 1 else None
-    if refusals := _evaluate_change(checkout, checkout.with_files(changes), ())[0]:
+    if refusals := evaluate_change(checkout, checkout.with_files(changes), ())[0]:
         users = "".join(f"\n  {each.at.file}: {each.message}" for each in refusals)
         raise RefusedError(
             f"`{name}` is still used, and removing it would break these files:{users}\n"
@@ -143,11 +152,11 @@ def _fetch_change(
         raise CatalogueRefusedError(fetched)
     changes, summary = _diff_vendored(checkout, name, old_pin, remote, fetched)
     after = checkout.with_files(changes)
-    refusals, planned = _evaluate_change(checkout, after, (f"catalogue/{name}/", FILE))
+    refusals, planned = evaluate_change(checkout, after, (f"catalogue/{name}/", FILE))
     return CatalogueChange(changes, after, replace(summary, planned=planned, record=checkout.where), refusals)
 
 
-def _evaluate_change(
+def evaluate_change(
     before: Checkout, after: Checkout, prefixes: tuple[str, ...]
 ) -> tuple[list[Refusal], MeshPlan | None]:
     """Return the refusals that are new or under `prefixes`, and the plan if both checkouts resolve."""

@@ -82,6 +82,10 @@ class Checkout(Struct, frozen=True, dict=True):
     def assignments_of(self, module: str) -> list[Assignment]:
         return [each for each in self.mesh.assignments.values() if each.module == module]
 
+    def has_module_files(self, module: str) -> bool:
+        """Return whether the mesh or a vendored catalogue has the module, even if it is invalid."""
+        return any(f"/modules/{module}/" in f"/{path}" for path in self.files)
+
     def differing(self, changes: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
         """Return only the `changes` that differ from the current files."""
         return {path: blob for path, blob in changes.items() if self.files.get(path) != blob}

@@ -7,15 +7,20 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gitmesh import __version__
+from gitmesh.app.errors import RefusedError
 from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import contracts_of, files_of, module_path, release_files, stamped
+from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read, raise_release_fix
 
 if TYPE_CHECKING:
     from gitmesh.app.workspace.checkout import Checkout
-    from gitmesh.core.model.mesh import Module
+    from gitmesh.core.model.mesh import Mesh, Module
 
+STARTER_APPLICATIONS = ("gitea", "miniflux", "umami", "vaultwarden")
 STARTER_MODULES = (
     *("gitmesh-controller", "gitmesh-git", "gitmesh-vault", "caddy", "mariadb", "postgres", "redis"),
-    *("gitea", "miniflux", "umami", "vaultwarden"),
+    *STARTER_APPLICATIONS,
 )
 """The modules that scripts expect after `gitmesh init`. Their images have digests, so they work offline."""
 
@@ -32,18 +37,36 @@ def shipped_modules() -> list[str]:
     return sorted(each.name for each in (asset("mesh-repo-template") / "modules").iterdir())
 
 
+def has_current_formats(mesh: Mesh) -> bool:
+    """Return whether the mesh's controller and nodes can read this release's definitions."""
+    return can_read(mesh.gitmesh or FIRST_RELEASE, FORMAT_RELEASES[-1])
+
+
 def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
-    """Return a bundled module's files by path, with any of its contracts that the mesh lacks."""
-    template = asset("mesh-repo-template")
+    """Return a bundled module's files by path, with any of its contracts that the mesh lacks.
 
-    def read(found: Iterable[Path]) -> dict[str, bytes]:
-        return {each.relative_to(template).as_posix(): each.read_bytes() for each in found if each.is_file()}
+    A mesh with older formats gets the previous release's module. Raises RefusedError if there is none.
+    """
+    release = __version__ if has_current_formats(checkout.mesh) else FORMAT_RELEASES[-2]
+    files, main = release_files(release), module_path(name)
+    if main not in files:
+        fix = raise_release_fix(checkout.mesh.gitmesh, "run this command again", __version__)
+        raise RefusedError(
+            f"`{name}` needs gitmesh {FORMAT_RELEASES[-1]}, but the mesh uses an earlier release\n"
+            f"upgrade the nodes and the controller, {fix.text}",
+            fix.command,
+        )
+    return stamped(files_of(files, main), release) | missing_contracts(
+        checkout, contracts_of(files, main), release
+    )
 
-    own = read((template / "modules" / name).rglob("*"))
-    lacking = read(each for each in template.glob("contracts/*") if each.stem not in checkout.mesh.contracts)
-    lacking = {path: blob for path, blob in lacking.items() if path not in checkout.files}
-    module = checkout.with_files(own | lacking).mesh.modules.get(name)
-    return own | {path: lacking[path] for path in contract_paths(module) if path in lacking}
+
+def missing_contracts(
+    checkout: Checkout, paths: Iterable[str], release: str = __version__
+) -> dict[str, bytes]:
+    """Return the bundled contracts at `paths` that neither the mesh nor its catalogues define."""
+    defined = {*checkout.files, *(f"contracts/{name}.yaml" for name in checkout.mesh.contracts)}
+    return stamped({path: release_files(release)[path] for path in paths if path not in defined}, release)
 
 
 def contract_paths(module: Module | None) -> list[str]:

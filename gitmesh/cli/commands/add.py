@@ -7,25 +7,29 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
-from msgspec import Struct, to_builtins
+from msgspec import Struct, field, to_builtins
 
 from gitmesh.app.add import AddRequest, AddResult, add_service, mark_password_shown
+from gitmesh.app.add_draft import suitability_table
+from gitmesh.app.add_wiring import Connection
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.add_draft import suitability_table
 from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.catalogue.listing import Entry, list_entries
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.output.prompts import is_interactive, read_secret_input
 from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.report.backups import aligned
 from gitmesh.report.plan import as_summary
 from gitmesh.report.safe import safe
+from gitmesh.trust.secret import Secret
 
 
 @click.command(epilog="Example: gitmesh add gitea --node athens --set web.name=git.example.org")
-@click.argument("name", shell_complete=completers.addable_modules)
+@click.argument("name", required=False, shell_complete=completers.addable_modules)
 @click.option(
     "--node", shell_complete=completers.nodes, help="Node to run the service on, if several are suitable."
 )
@@ -47,7 +51,7 @@ from gitmesh.report.safe import safe
 @repo_option
 @format_option
 def add(
-    name: str,
+    name: str | None,
     node: str | None,
     yes: bool,
     wait: int,
@@ -58,10 +62,13 @@ def add(
     form: str,
     **options: tuple[str, ...],
 ) -> None:
-    """Deploy a service and show how to sign in.
+    """Deploy a service, or list the available ones.
+
+    Without NAME, lists the bundled applications and providers with the tests that they have passed.
 
     Assigns the module NAME to a node with the public name NAME.DOMAIN, and shows the plan. If the mesh lacks
-    the module, the bundled one is copied in. In a terminal, you are prompted for missing values. Nothing is
+    the module, the bundled one is copied in, and missing image digests are looked up with skopeo. A missing
+    database server is added too. In a terminal, you are prompted for missing values and secrets. Nothing is
     written until you confirm; without a terminal, pass --yes.
 
     The command then commits only this change, pushes it, and waits until the site responds with a valid
@@ -76,6 +83,11 @@ def add(
     Exits with 1 if the deployment fails or the wait times out.
     """
     with report_errors_as(form):
+        if name is None:
+            if node or yes or pr or any(options.values()):
+                raise UsageError("the module's NAME is missing", "gitmesh add  # lists the modules")
+            _print_listing(list_entries(), form)
+            return
         request = AddRequest(
             folder=open_mesh(repo).require_settings().folder,
             name=name,
@@ -89,7 +101,7 @@ def add(
         interactive = is_interactive() and form == "text"
         listener = _TerminalListener(yes=yes, interactive=interactive, err=form == "json")
         added = add_service(request, listener, TerminalPrompter() if interactive else None)
-        _print_result(added, form)
+        _print_result(added, form, listener.shown)
         mark_password_shown(request, added)
 
 
@@ -99,6 +111,7 @@ class _TerminalListener(Struct, frozen=True):
     yes: bool
     interactive: bool
     err: bool
+    shown: set[str] = field(default_factory=set)
 
     def fast_forwarded(self) -> None:
         self._print("this clone was behind origin and has been fast-forwarded")
@@ -106,7 +119,14 @@ class _TerminalListener(Struct, frozen=True):
     def using_bundled_module(self, module: str) -> None:
         self._print(f"the mesh has no `{module}` yet, so the bundled module will be added")
 
+    def progress(self, activity: str) -> None:
+        self._print(activity)
+
+    def ask_secret(self, name: str) -> Secret:
+        return read_secret_input(name, None, False, None)
+
     def assignment_completed(self, notes: Sequence[str]) -> None:
+        self.shown.update(notes)
         for note in notes:
             self._print(note)
 
@@ -147,7 +167,24 @@ def _print_text(text: str, *, err: bool = False) -> None:
     click.echo("\n".join(map(safe, text.split("\n"))), err=err)
 
 
-def _print_result(added: AddResult, form: str) -> None:
+def _print_listing(entries: Sequence[Entry], form: str) -> None:
+    if form == "json":
+        click.echo(json.dumps({"v": 1, "result": "listed", "modules": to_builtins(entries)}))
+        return
+    for kind in ("application", "provider"):
+        rows = [(each.name, each.describe_grades(), each.about) for each in entries if each.kind == kind]
+        _print_text("\n".join((*aligned([(kind.upper(), "TESTED", "DESCRIPTION"), *rows]), "")))
+    _print_text("Tests may use packages instead of the module's image; see docs/reference/applications.md.")
+    _print_text("next: gitmesh add NAME")
+
+
+def _connection_row(connection: Connection) -> tuple[str, ...]:
+    if connection.provider is None:
+        return "available", connection.requirement, str(connection.command)
+    return "connected", connection.requirement, connection.provider + " (automatic)" * connection.automatic
+
+
+def _print_result(added: AddResult, form: str, shown: set[str]) -> None:
     if form == "json":
         click.echo(json.dumps(to_builtins(added)))
         return
@@ -157,7 +194,8 @@ def _print_result(added: AddResult, form: str) -> None:
         "password" if added.user else "token": added.password,
     }
     parts = (
-        list(added.notes),
+        list(aligned([_connection_row(each) for each in added.connections])),
+        [each for each in added.notes if each not in shown],
         [f"{added.assignment} is running"] if added.result == "running" else [],
         [f"  {key:<9} {value}" for key, value in rows.items() if value],
         [f"next: {each}" for each in added.next],

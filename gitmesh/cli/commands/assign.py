@@ -7,7 +7,8 @@ from typing import Any
 
 import click
 
-from gitmesh.app.workspace.assign import AssignOptions, assign_module
+from gitmesh.app.bundled import assign_with_copy
+from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
@@ -45,6 +46,8 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: Any)
     options are listed. Providers are pinned unless chosen by label, so adding another provider later does not
     affect this assignment.
 
+    If the mesh lacks the module, the bundled one is copied in, as by `gitmesh add`.
+
     The public name defaults to MODULE.DOMAIN. Change it later with `gitmesh set`.
 
     A new assignment file has a comment for each available setting, so that branches that change different
@@ -53,7 +56,7 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: Any)
     with report_errors_as(form):
         wishes = AssignOptions(**options)
         prompter = TerminalPrompter() if is_interactive() and form == "text" else None
-        edit, fresh_notes = assign_module(open_to_edit(repo), module, node, wishes, prompter=prompter)
+        edit, fresh_notes = assign_with_copy(open_to_edit(repo), module, node, wishes, prompter=prompter)
         save_and_print(edit, form)
         if fresh_notes and form == "text" and not edit.checkout.differing(edit.changes):
             click.echo("\n".join(fresh_notes))

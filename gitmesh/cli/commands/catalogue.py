@@ -17,10 +17,12 @@ from gitmesh.app.workspace.catalogues import (
     prepare_update,
     prepare_vendor,
     remove_catalogue,
+    selects_bundled,
 )
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.catalogue.lint import Exemption, LintResult
+from gitmesh.cli import completers
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -46,7 +48,7 @@ _form_option = make_format_option(
 
 @click.group(epilog="Example: gitmesh catalogue lint")
 def catalogue() -> None:
-    """Lint modules and manage third-party catalogues."""
+    """Lint and update modules, and manage catalogues."""
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue lint --format github")
@@ -154,27 +156,47 @@ def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> N
         _review_and_write(checkout, lambda: prepare_vendor(checkout, name, remote), yes, form)
 
 
-@catalogue.command(epilog="Example: gitmesh catalogue update shop --commit v1.5 --yes --format markdown")
-@click.argument("name", required=False)
+@catalogue.command(epilog="Example: gitmesh catalogue update gitea")
+@click.argument("name", required=False, shell_complete=completers.modules)
 @click.option("--commit", help="Full commit ID, tag or branch. Default: the remote's main branch.")
 @click.option("--pinned", is_flag=True, help="Restore the vendored files from the pinned commit.")
+@click.option(
+    "--bundled", is_flag=True, help="Update bundled definitions, even if the mesh has a vendored catalogue."
+)
 @_yes_option
 @_form_option
 @pr_option
 @repo_option
 def update(
-    name: str | None, commit: str | None, pinned: bool, yes: bool, form: str, repo: Path | None
+    name: str | None, commit: str | None, pinned: bool, bundled: bool, yes: bool, form: str, repo: Path | None
 ) -> None:
-    """Update a vendored catalogue to another commit.
+    """Update bundled modules or a vendored catalogue.
 
-    Shows the diff and the plan, and asks for confirmation. NAME is optional if the mesh has only one
-    catalogue. Your overrides in modules/MODULE/module.override.yaml are kept.
+    Shows the diff and the plan, and asks for confirmation. Nothing is committed.
 
-    Exits with 3 if the remote's files are refused.
+    If NAME is a module or contract that came with gitmesh, this release's version is merged into it. Your
+    edits and newer images are kept, and conflicts are marked. A module's contracts are updated too.
+
+    If NAME is a vendored catalogue, it moves to another commit. Your overrides in
+    modules/MODULE/module.override.yaml are kept.
+
+    NAME defaults to the mesh's only vendored catalogue. If there is none, or with --bundled, it defaults to
+    all bundled modules and contracts.
+
+    Exits with 3 if there are conflicts or the remote's files are refused.
     """
+    from gitmesh.app.bundled import prepare_bundled_update
+
     with report_errors_as(form):
         checkout = open_to_edit(repo)
-        _review_and_write(checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned), yes, form)
+        if bundled and (commit or pinned):
+            raise UsageError("--commit and --pinned apply only to vendored catalogues")
+        if bundled or (not (commit or pinned) and selects_bundled(checkout, name)):
+            _review_and_write(checkout, lambda: prepare_bundled_update(checkout, name), yes, form)
+        else:
+            _review_and_write(
+                checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned), yes, form
+            )
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue remove shop")
@@ -204,9 +226,11 @@ def _review_and_write(
     if change.changes:
         if form == "text":
             _print_preview(change.summary, change.refusals)
-        _confirm_write(change.summary.name, yes, form)
+        _confirm_write(change.summary, yes, form)
         write_changes(checkout, change.changes)
     _print_result(change.after, change.summary, change.refusals, len(change.changes), form)
+    if change.summary.conflicts:
+        sys.exit(3)
 
 
 def _print_preview(summary: VendorResult, refusals: Sequence[Refusal]) -> None:
@@ -220,7 +244,7 @@ def _print_preview(summary: VendorResult, refusals: Sequence[Refusal]) -> None:
         click.echo(safe(f"  {each.at.file}: {each.message}"))
 
 
-def _confirm_write(name: str, yes: bool, form: str) -> None:
+def _confirm_write(summary: VendorResult, yes: bool, form: str) -> None:
     """Ask for confirmation unless --yes was passed. Raises UsageError if prompting is impossible."""
     if yes:
         return
@@ -228,7 +252,8 @@ def _confirm_write(name: str, yes: bool, form: str) -> None:
         raise UsageError(
             "cannot ask for confirmation, so nothing was written\npass --yes to accept the changes"
         )
-    click.confirm(f"Write this to catalogue/{name}?", abort=True)
+    target = f"catalogue/{summary.name}" if summary.commit else "your working tree"
+    click.confirm(f"Write this to {target}?", abort=True)
 
 
 def _print_result(
@@ -241,8 +266,12 @@ def _print_result(
         case "markdown":
             click.echo(vendor_result.as_markdown(summary, refusals, after.files), nl=False)
         case _:
-            same = f"catalogue/{summary.name} is already at {summary.commit[:12]}; nothing was written"
-            click.echo(f"wrote {pluralize(written, 'file')}" if written else same)
+            same = (
+                f"catalogue/{summary.name} is already at {summary.commit[:12]}"
+                if summary.commit
+                else f"already up to date with {summary.remote}"
+            )
+            click.echo(f"wrote {pluralize(written, 'file')}" if written else f"{same}; nothing was written")
             if refusals:
                 click.echo("\nstill to fix:\n")
                 click.echo(refusals_text(refusals, after.files), nl=False)

@@ -1,0 +1,305 @@
+"""Draft the change that `gitmesh add` commits: modules, assignments and supplied secrets. Writes nothing."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.add_wiring import providing_modules
+from gitmesh.app.bundled import (
+    PinnedFiles,
+    copy_module,
+    copy_spreads,
+    outdated_contracts,
+)
+from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
+from gitmesh.app.keys.hand import hand_secret
+from gitmesh.app.workspace.arguments import check_node_exists
+from gitmesh.app.workspace.assign import (
+    AssignOptions,
+    AssignPrompter,
+    assignable_module,
+    complete_assignment,
+    draft_assignment,
+)
+from gitmesh.app.workspace.assignment_draft import set_default_names
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.shipped import contract_paths, has_current_formats, shipped_modules
+from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
+from gitmesh.core.model.mesh import Module, Node
+from gitmesh.core.model.refusal import Code, Refusal
+from gitmesh.core.model.route import with_sign_in
+from gitmesh.core.resolve.seats import GUARDED_SEATS
+from gitmesh.report.terminal import render
+from gitmesh.trust.secret import Secret
+from gitmesh.trust.sops_rules import RULES
+
+_NODE_INDEPENDENT_CODES = (
+    Code.VALUE_MISSING,
+    Code.AMBIGUOUS_PROVIDER,
+    Code.HANDED_MISSING,
+    Code.GRANT_MISSING,
+)
+"""Refusals that the operator must fix on any node, so they do not make a node unsuitable."""
+
+
+class DraftListener(Protocol):
+    """The events and questions that arise while an addition is drafted."""
+
+    def using_bundled_module(self, module: str) -> None:
+        """Report that the mesh lacks the module, so the bundled one is copied in."""
+
+    def progress(self, activity: str) -> None:
+        """Report a step that may be slow."""
+
+    def ask_secret(self, name: str) -> Secret:
+        """Return the value of a secret that the operator supplies."""
+
+    def assignment_completed(self, notes: Sequence[str]) -> None:
+        """Report the notes about the choices and values that were filled in."""
+
+    def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
+        """Return one of the `suitable` nodes. `why_not` maps every node to its problem, or to ""."""
+
+
+class Addition(Struct, frozen=True):
+    """A request to add the module `name`. Its methods raise `CommandError`.
+
+    `head` is the last commit and `tree` the working tree. `prompter` is None if nobody can be asked.
+    """
+
+    name: str
+    head: Checkout
+    tree: Checkout
+    wishes: AssignOptions
+    prompter: AssignPrompter | None
+    listener: DraftListener
+
+    def prepare(self, node: str | None) -> tuple[str, Checkout]:
+        """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
+        node, after = self._draft(node)
+        if refusals := after.resolve()[1]:
+            raise self._refusal_error(after, f"{self.name}@{node}", refusals)
+        overwritten = (
+            changed_paths(self.head, after)
+            & changed_paths(self.head, self.tree)
+            & changed_paths(self.tree, after)
+        )
+        # Drafted assignments start from the working tree, so they include its edits.
+        if lost := sorted(path for path in overwritten if not path.startswith("assignments/")):
+            raise CommandError(
+                f"adding {self.name} would overwrite uncommitted changes in {', '.join(lost)}\n"
+                "commit or undo them first",
+                "git status",
+            )
+        return node, after
+
+    def _draft(self, node: str | None) -> tuple[str, Checkout]:
+        pinned = self._module_files()
+        base = self.head.with_files(pinned.changes)
+        module = self._loaded_module(base)
+        node = self._select_node(base, module, pinned, node)
+        if node in base.mesh.nodes:
+            pinned.check_architecture(base.mesh.nodes[node])
+        id_, path = f"{self.name}@{node}", f"assignments/{node}/{self.name}.yaml"
+        if not self.head.assignments_of(self.name):
+            base = base.with_files(copy_spreads(base, self.name, self.listener.progress))
+        base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
+        if id_ not in self.head.mesh.assignments or self.wishes != AssignOptions():
+            wishes = self.wishes if id_ in base.mesh.assignments else self._with_defaults(base, module)
+            draft, _ = draft_assignment(base, module, node, wishes)
+            for contract in sorted(set(_unprovided(draft.after(), id_).values())):
+                draft.checkout = self._with_provider(draft.checkout, contract, node)
+            self.listener.assignment_completed(complete_assignment(draft, module, id_, self.prompter))
+            base = draft.after()
+        return node, self._with_secrets(base, id_)
+
+    def _loaded_module(self, base: Checkout) -> Module:
+        """Return the module. If it is invalid and its contracts are outdated, suggest their update."""
+        if self.name not in base.mesh.modules and (outdated := outdated_contracts(base, self.name)):
+            raise RefusedError(
+                f"{self.name} needs newer contracts, which could not be merged automatically\n"
+                "update them, resolve any conflicts and commit:",
+                " && ".join(f"gitmesh catalogue update {name}" for name in outdated),
+            )
+        return assignable_module(base, self.name)
+
+    def _with_defaults(self, base: Checkout, module: Module) -> AssignOptions:
+        """Return a new assignment's options, with automatic wiring and the seats that only it can hold."""
+        mesh, wishes = base.mesh, self.wishes
+        taken = {
+            seat for each in mesh.modules.values() for seat in each.seats if base.assignments_of(each.name)
+        }
+        seats = (each for each in module.seats if each not in (*taken, *GUARDED_SEATS))
+        if wishes.auto_use is None and has_current_formats(mesh):
+            wishes = replace(wishes, auto_use=True)
+        return replace(wishes, seats=(*wishes.seats, *seats))
+
+    def _with_provider(self, base: Checkout, contract: str, node: str) -> Checkout:
+        """Add the missing storage server. For other providers, which need decisions, raise RefusedError."""
+        name, *others = providing_modules(base.mesh, contract)
+        problem = f"{self.name} needs `{contract}`, which no service provides"
+        if others or not base.mesh.contracts[contract].keeps_content:
+            alternatives = f"  # or {', '.join(others)}" if others else ""
+            raise RefusedError(
+                f"{problem}\nnothing was written; add a provider first:", f"gitmesh add {name}{alternatives}"
+            )
+        self.listener.assignment_completed([f"{problem}, so {name} will be added too"])
+        provider = replace(self, name=name, head=base, wishes=AssignOptions())
+        return provider._draft(None if self.tree.assignments_of(name) else node)[1]
+
+    def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
+        """Add the secrets that the operator supplies, from an earlier `gitmesh hand` or a prompt."""
+        for name in _missing_secrets(base, id_):
+            if (path := f"handed/{name}.yaml") in self.tree.files:
+                base = base.with_files({each: self.tree.files.get(each) for each in (path, RULES)})
+            elif self.prompter:
+                base = base.with_files(
+                    hand_secret(base, name, partial(self.listener.ask_secret, name)).changes
+                )
+        return base
+
+    def _module_files(self) -> PinnedFiles:
+        """Return the working tree's changes to the module, or the bundled module if the mesh lacks it."""
+        own = {path: blob for path, blob in self.tree.files.items() if path.startswith(self._module_folder)}
+        if own or self.name in self.head.mesh.modules:
+            gone = dict.fromkeys(
+                path for path in self.head.files if own and path.startswith(self._module_folder)
+            )
+            contracts = set(contract_paths(self.tree.mesh.modules.get(self.name))) - self.head.files.keys()
+            if self.head.differing(own) and origin_of(own, main := module_path(self.name)):
+                # `assign` or `catalogue update` may have written the module together with newer contracts.
+                contracts |= {
+                    path
+                    for path in contracts_of(release_files(), main)
+                    if origin_of(self.tree.files, path) != origin_of(self.head.files, path)
+                }
+            return PinnedFiles({**gone, **own, **{path: self.tree.files.get(path) for path in contracts}})
+        if self.name in shipped_modules():
+            self.listener.using_bundled_module(self.name)
+            return copy_module(self.head, self.name, self.listener.progress)
+        if self.name in self.tree.mesh.modules:
+            raise UsageError(f"`{self.name}` belongs to a catalogue that is not committed", "git status")
+        known = sorted({*self.tree.mesh.modules, *shipped_modules()})
+        hint = did_you_mean(self.name, known)
+        raise UsageError(
+            f"unknown module `{self.name}`{hint}\navailable modules: {', '.join(known)}",
+            "gitmesh import compose FILE  # for any other application",
+        )
+
+    @property
+    def _module_folder(self) -> str:
+        return f"modules/{self.name}/"
+
+    def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
+        """Return the `requested` node, the node that already has the module, or a suitable node."""
+        nodes = base.mesh.nodes
+        assigned = sorted(each.node for each in self.tree.assignments_of(self.name))
+        if requested is None and assigned[1:]:
+            raise UsageError(
+                f"{self.name} is already assigned to {', '.join(assigned)}\nselect a node with --node"
+            )
+        node = requested or next(iter(assigned or (nodes if len(nodes) == 1 else ())), None)
+        if node is None:
+            return self._choose_node(
+                {
+                    name: pinned.why_unsupported(nodes[name])
+                    or self._why_unsuitable(base, module, nodes[name])
+                    for name in sorted(nodes)
+                }
+            )
+        check_node_exists(base.mesh, node)
+        if node in nodes and (why := _why_unavailable(nodes[node])):
+            raise RefusedError(f"{node} cannot run {self.name}: {why}", f"gitmesh status {node}")
+        return node
+
+    def _why_unsuitable(self, base: Checkout, module: Module, node: Node) -> str:
+        """Return the reason why the node cannot run the module, or an empty string if it can."""
+        if why := _why_unavailable(node):
+            return why
+        draft, _ = draft_assignment(base, module, node.name, self._with_defaults(base, module))
+        set_default_names(draft, f"{self.name}@{node.name}")
+        unprovided = _unprovided(draft.after(), f"{self.name}@{node.name}")
+        refusals = (
+            each
+            for each in draft.after().resolve()[1]
+            if each.code not in _NODE_INDEPENDENT_CODES and each.subject not in unprovided
+        )
+        return next((f"{each.subject}: {each.message}" for each in refusals), "")
+
+    def _choose_node(self, why_not: Mapping[str, str]) -> str:
+        """Return a node whose entry in `why_not` is empty, asking the operator if there are several."""
+        suitable, table = [node for node, why in why_not.items() if not why], suitability_table(why_not)
+        if not suitable:
+            answers = f"gitmesh add {self.name} --node NODE  # shows the fixes for that node"
+            raise RefusedError(f"no node can run {self.name}:{table}", answers)
+        if suitable[1:] and self.prompter is None:
+            command = f"gitmesh add {self.name} --node {suitable[0]}"
+            raise UsageError(f"several nodes can run {self.name}:{table}", command)
+        return self.listener.choose_node(self.name, suitable, why_not)
+
+    def _refusal_error(self, after: Checkout, id_: str, refusals: Sequence[Refusal]) -> RefusedError:
+        """Return an error for the refusals. Suggest --set, because `gitmesh set` has no file to edit yet."""
+        missing = [e for e in refusals if e.code is Code.VALUE_MISSING and e.subject.startswith(f"{id_}.")]
+        values = (*self.wishes.values, *(f"{each.subject.removeprefix(f'{id_}.')}=VALUE" for each in missing))
+        flags = "".join(f" --set {shlex.quote(each)}" for each in values)
+        again = f"gitmesh add {self.name} --node {id_.partition('@')[2]}{flags}" if missing else None
+        if all(each in missing or each.code is Code.HANDED_MISSING for each in refusals) and (
+            missing or _missing_secrets(after, id_)
+        ):
+            lines = [f"{each.subject}: {each.message}" for each in missing]
+            lines += (
+                f"{name}: the secret is missing; supply it first:\n"
+                f"  gitmesh hand --new {name} --strip-newline --file FILE"
+                for name in _missing_secrets(after, id_)
+            )
+            return RefusedError("\n".join((*lines, "nothing was written")), again)
+        report = render(refusals, after.files, colour=False, effect="the service cannot be added").rstrip()
+        report += "\n`gitmesh add` accepts --set, --pin, --place, --use, --hold and --grant, like `assign`"
+        if others := changed_paths(self.head, self.tree) - changed_paths(self.head, after):
+            report += f"\nuncommitted changes were ignored: {', '.join(sorted(others))}"
+        return RefusedError(f"the mesh would not resolve:\n\n{report}", again)
+
+
+def _unprovided(after: Checkout, id_: str) -> dict[str, str]:
+    """Return the assignment's needed contracts that only unassigned modules provide, by refusal subject."""
+    resolution, refusals = after.resolve()
+    mesh = resolution.mesh
+    refused = {each.subject for each in refusals if each.code in (Code.NO_PROVIDER, Code.SEAT_UNHELD)}
+    return {
+        f"{id_}.{name}": each.contract
+        for name, each in with_sign_in(mesh.modules[id_.partition("@")[0]]).items()
+        if f"{id_}.{name}" in refused and (modules := providing_modules(mesh, each.contract))
+        if not any(map(after.assignments_of, modules))
+    }
+
+
+def _missing_secrets(after: Checkout, id_: str) -> list[str]:
+    """Return the names of the assignment's secrets that the operator has yet to supply."""
+    needed = {each.handed for each in after.resolve()[0].secrets.values() if each.assignment == id_}
+    return sorted(name for name in needed if name and name not in after.mesh.handed)
+
+
+def suitability_table(why_not: Mapping[str, str]) -> str:
+    """Format each node and the reason why it is unsuitable, if any. Each row starts with a newline."""
+    width = max(map(len, why_not), default=0)
+    return "".join(
+        f"\n  {node:<{width}}  " + (f"unsuitable: {why}" if why else "suitable")
+        for node, why in why_not.items()
+    )
+
+
+def _why_unavailable(node: Node) -> str:
+    """Return the reason why the node cannot run any service, or an empty string if it can."""
+    if node.state != "active":
+        return f"the node is {node.state}"
+    return "the node has not enrolled" if node.keys is None else ""
+
+
+def changed_paths(before: Checkout, after: Checkout) -> set[str]:
+    return {path for path in {*before.files, *after.files} if before.files.get(path) != after.files.get(path)}

@@ -1,0 +1,242 @@
+"""Listing, adding and updating bundled modules, with a real registry and the meshes of earlier releases."""
+
+import json
+import re
+import shutil
+
+import pytest
+from click.shell_completion import ShellComplete
+
+from gitmesh import __version__
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import release_files
+from gitmesh.cli.main import cli
+from gitmesh.trust.secret import Secret
+from tests.catalogue.test_vendor import SCHEMA
+from tests.cli.commands.test_add import add, add_json
+from tests.cli.mesh_setup import gitmesh
+from tests.host.servers import free_port
+from tests.images.local_registry import serving
+from tests.world import git
+from tests.years.released import RELEASES, unpack
+
+pytestmark = pytest.mark.integration
+
+BLOG = """\
+module: blog
+about: A blog.
+requires:
+  web:      {module: route, upstream: '${http:address}'}
+  database: {module: mariadb-database}
+  smtp:     {module: smtp, optional: true, trusts-certificate: true}
+  scraped:  {module: scrape, optional: true, address: '${http:address}'}
+  http:     {host: port, listens: 80}
+containers:
+  blog:
+    image: docker.io/example/blog:1.0
+    env: {DATABASE_FILE: {file: '${database:url}'}}
+    publish: [http]
+    when:
+      smtp:
+        files:
+          /mail: '${smtp:host} ${smtp:port} ${smtp:from} ${smtp:user} ${smtp:password} ${smtp:certificate}'
+"""
+MONITOR = """\
+module: monitor
+about: A monitoring server.
+requires:
+  licence: {module: secret, source: operator, takes: start}
+containers:
+  monitor:
+    image: docker.io/example/monitor:1.0@sha256:DIGEST
+    env: {LICENCE_FILE: {file: '${licence:value}'}}
+provides:
+  scrape: {}
+""".replace("DIGEST", "a" * 64)
+ON_ATHENS = ("--node", "athens", "--yes")
+
+
+@pytest.fixture(autouse=True)
+def bundle(tmp_path, monkeypatch):
+    """Bundle two more modules, which have no grades."""
+    template = shutil.copytree(asset("mesh-repo-template"), tmp_path / "template")
+    for name, text in (("blog", BLOG), ("monitor", MONITOR)):
+        (template / "modules" / name).mkdir()
+        (template / "modules" / name / "module.yaml").write_text(text)
+    for module in ("catalogue.bundled", "app.workspace.shipped"):
+        monkeypatch.setattr(f"gitmesh.{module}.asset", lambda _: template)
+    release_files.cache_clear()
+    yield
+    release_files.cache_clear()
+
+
+@pytest.fixture
+def registry(tmp_path):
+    with serving(tmp_path) as found:
+        yield found
+
+
+def prepare(world, registry=None):
+    """Use a local mirror, which is down by default, and commit on a branch so that `add` does not wait."""
+    mirror = registry.address if registry else f"127.0.0.1:{free_port('127.0.0.1')}"
+    world.edit(
+        "mesh.yaml",
+        ["registries"],
+        {host: {"mirror": mirror} for host in ("docker.io", "ghcr.io", "quay.io")},
+    )
+    git(world.mesh, "switch", "-qC", "work")
+    git(world.mesh, "add", "-A")
+    git(world.mesh, "commit", "-qm", "Prepare")
+
+
+def assert_unchanged(world):
+    assert (git(world.mesh, "status", "--short"), git(world.mesh, "log", "-1", "--format=%s")) == (
+        "",
+        "Prepare",
+    )
+
+
+def committed(world):
+    resolution, refusals = open_mesh(world.mesh, "HEAD").resolve()
+    assert not refusals and not git(world.mesh, "status", "--short")
+    return resolution
+
+
+def update(world, *words, code=0):
+    done = gitmesh("catalogue", "update", *words, "--format", "json", "--repo", world.mesh)
+    assert done.exit_code == code, (done.output, done.exception)
+    SCHEMA.validate(parsed := json.loads(done.stdout))
+    return parsed
+
+
+def upgrade(world):
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
+    world.commit_push()
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+
+
+def test_lists_and_completes_outside_a_mesh(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    listed = {each["name"]: each for each in json.loads(gitmesh("add", "--format", "json").stdout)["modules"]}
+    assert [listed[name]["kind"] for name in ("gitea", "postgres")] == ["application", "provider"]
+    assert "gitmesh-vault" not in listed and listed["blog"]["grades"] == {}
+    assert re.search(r"(?m)^blog .* A blog\.$", gitmesh("add").stdout)
+    assert gitmesh("add", "--yes").exit_code == 2
+    assert [each.value for each in ShellComplete(cli, {}, "gitmesh", "").get_completions(["add"], "blo")] == [
+        "blog"
+    ]
+
+
+@pytest.mark.real
+def test_pins_the_index_and_adds_the_missing_database(world, registry):
+    digest = registry.push("example/blog:1.0")
+    prepare(world, registry)
+    added = add_json(world, "blog", *ON_ATHENS)
+    assert f"blog:1.0@{digest}" in (world.mesh / "modules/blog/module.yaml").read_text()
+    assert committed(world).bindings["blog@athens", "database"].by == "mariadb@athens"
+    assert "never been run" in added["notes"][0]
+    assert "gitmesh add monitor" in [each["command"] for each in added["connections"]]
+
+
+@pytest.mark.real
+def test_failed_lookup_or_wrong_architecture_writes_nothing(world, registry):
+    world.edit("nodes/athens.yaml", ["machine", "arch"], "aarch64")
+    prepare(world)
+    assert "cannot query 127.0.0.1" in add(world, "blog", *ON_ATHENS, code=1).stderr
+    assert_unchanged(world)
+    prepare(world, registry)
+    assert "does not exist" in add(world, "blog", *ON_ATHENS, code=1).stderr
+    registry.push("example/blog:1.0", ["amd64"])
+    assert "aarch64" in add(world, "blog", *ON_ATHENS, code=3).stderr
+    assert re.search(r"athens +unsuitable.*\n +delphi +suitable", add(world, "blog", code=2).stderr)
+    assert_unchanged(world)
+
+
+def test_provider_takes_a_supplied_secret_and_is_used_automatically(world, tmp_path):
+    world.edit("assignments/delphi/caddy.yaml", ["auto-use"], True)
+    prepare(world)
+    hand = re.search("gitmesh (hand .*) FILE", add(world, "monitor", *ON_ATHENS, code=3).stderr)[1]
+    assert_unchanged(world)
+    (tmp_path / "licence").write_text("a licence\n")
+    assert gitmesh(*hand.split(), tmp_path / "licence", "--repo", world.mesh).exit_code == 0
+    wired = {
+        "requirement": "caddy@delphi.scraped",
+        "provider": "monitor@athens",
+        "automatic": True,
+        "command": None,
+    }
+    assert wired in add_json(world, "monitor", *ON_ATHENS)["connections"]
+    assert committed(world).mesh.assignments["monitor@athens"].auto_use
+
+
+def test_prompts_for_a_secret(world, monkeypatch):
+    prepare(world)
+    monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
+    monkeypatch.setattr("gitmesh.cli.commands.add.read_secret_input", lambda *_: Secret("GMCANARY-licence"))
+    add(world, "monitor", *ON_ATHENS)
+    assert "monitor@athens.licence" in committed(world).mesh.handed
+
+
+def test_missing_edge_is_named_and_then_holds_its_seat(world):
+    git(world.mesh, "rm", "-q", "assignments/delphi/caddy.yaml")
+    prepare(world)
+    assert add_json(world, "miniflux", *ON_ATHENS, code=3)["error"]["command"] == "gitmesh add caddy"
+    add(world, "caddy", "--node", "delphi", "--yes", "--set", "acme=ops@example.org")
+    assert committed(world).holders["mesh-edge"] == "caddy@delphi"
+
+
+def test_assign_copies_a_module_with_digests_offline(world):
+    git(world.mesh, "rm", "-qr", "modules/miniflux")
+    prepare(world)
+    assert gitmesh("assign", "miniflux", "athens", "--repo", world.mesh).exit_code == 0
+    add(world, "miniflux", "--yes")
+    assert "miniflux@athens" in committed(world).mesh.assignments
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("release", RELEASES)
+def test_add_updates_the_contracts_of_a_released_mesh(release, registry, tmp_path):
+    world = unpack(release, tmp_path / "released")
+    assert __version__ in add_json(world, "blog", *ON_ATHENS, code=3)["error"]["command"]
+    upgrade(world)
+    registry.push("example/blog:1.0")
+    prepare(world, registry)
+    smtp = world.mesh / "contracts/smtp.yaml"
+    smtp.write_text(f"# ours\n{smtp.read_text()}")
+    assert "contracts/smtp.yaml" in add(world, "blog", *ON_ATHENS, code=1).stderr
+    git(world.mesh, "commit", "-qam", "Edit the contract")
+    notes = add_json(world, "blog", *ON_ATHENS)["notes"]
+    assert "trusts-certificate" in committed(world).mesh.contracts["smtp"].asks
+    assert smtp.read_text().startswith("# ours\n")
+    assert any(each.endswith("gitmesh catalogue update caddy") for each in notes)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
+    world, caddy = unpack(release, tmp_path / "released"), "modules/caddy/module.yaml"
+    upgrade(world)
+    image = f"docker.io/library/caddy:2.99.0@sha256:{'b' * 64}"
+    world.edit(caddy, ["containers", "caddy", "image"], image)
+    world.edit(caddy, ["requires", "config", "mode"], "0750")
+    prepare(world)
+    update(world, code=2)
+    assert_unchanged(world)
+    result = update(world, "--yes")
+    assert result["refusals"] == [] and result["plan"] and "+++ b/contracts/route.yaml" in result["diff"]
+    assert all(each in (world.mesh / caddy).read_text() for each in (image, "0750", "admin.sock"))
+    assert update(world)["changes"] == []
+
+
+def test_conflict_blocks_the_mesh_until_it_is_resolved(tmp_path):
+    world, path = unpack("0.2.0", tmp_path / "released"), "contracts/smtp.yaml"
+    world.edit(path, ["about"], "Our mail.")
+    result = update(world, "smtp", "--yes", code=3)
+    assert result["conflicts"] == [path] and [each["code"] for each in result["refusals"]] == [
+        "file-conflict"
+    ]
+    update(world, "smtp", "--yes", code=1)
+    world.write(path, re.sub(r"(?m)^([<=>]{7}|about: An ).*\n", "", (world.mesh / path).read_text()))
+    assert update(world, "smtp")["changes"] == [] and not open_mesh(world.mesh).refused
+    assert "Our mail." in (world.mesh / path).read_text()
