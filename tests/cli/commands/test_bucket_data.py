@@ -9,6 +9,7 @@ import pytest
 
 from gitmesh.app.recover.lost_data import plan_lost_services
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.restore_request import saved_data
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.refusal import Code
 from gitmesh.host.adapters.s3_session import s3_session
@@ -111,6 +112,17 @@ def site(tmp_path, monkeypatch):
         backup(world, "enable", storage.url, "--wait=0")
         settle(world)
         yield world, first, second
+
+
+def test_point_from_before_the_bucket_leaves_it_alone(world):
+    for path, text in {**FILES, ASSIGNMENT: "{}\n"}.items():
+        world.write(path, text)
+    before = world.commit_push()
+    assert gitmesh(world, "assign", "notes", "athens", "--use=objects", "--fresh=objects").exit_code == 0
+    deploy(world)
+    for commit, parts in ((before, ["data"]), (git(world.mesh, "rev-parse", "HEAD"), ["data", "objects"])):
+        point = Point(generation=1, time=0, id="", commit=commit)
+        assert saved_data(open_mesh(world.mesh), APP, point) == parts
 
 
 @pytest.mark.real

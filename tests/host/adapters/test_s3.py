@@ -14,6 +14,7 @@ from io import BytesIO
 from zipfile import ZipFile
 
 import pytest
+import urllib3
 from minio import Minio
 from minio.commonconfig import CopySource, Tags
 from msgspec.structs import replace
@@ -198,3 +199,30 @@ def test_damaged_archive_is_not_staged(replacement):
         file.write_bytes(damaged)
         with pytest.raises(TransferError):
             target.stage(final=True)
+
+
+def save_archive(client, app, file):
+    with closing(ArchiveWriter(file, dns_label(app.as_))) as writer:
+        writer.update(client)
+    return file
+
+
+@pytest.mark.parametrize(("saved", "live"), [("a", "a/b/c"), ("a/b/c", "a")])
+def test_load_replaces_a_prefix_with_an_object_and_back(bench, tmp_path, saved, live):
+    source, app = bench.provision(saved), bench.provision(live)
+    with bench.adapter.admin_session(bench.backend) as client:
+        load_archive(client, dns_label(app.as_), save_archive(client, source, tmp_path / "dump"))
+        assert list(list_objects(client, dns_label(app.as_))) == [saved]
+    assert bench.rows(app, credential(app)) == [saved]
+
+
+def test_load_accepts_headers_that_are_not_ascii(bench, tmp_path):
+    bucket = dns_label((app := bench.provision()).as_)
+    with bench.adapter.admin_session(bench.backend) as client:
+        headers = {"Content-Disposition": 'inline; filename="é"'.encode()}
+        assert (
+            urllib3.request("PUT", client.presigned_put_object(bucket, "a"), body="a", headers=headers).status
+            == 200
+        )
+        load_archive(client, bucket, save_archive(client, app, tmp_path / "dump"))
+        assert client.stat_object(bucket, "a").metadata["Content-Disposition"] == 'inline; filename="%C3%A9"'

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import json
 import math
+import re
 import shutil
+import string
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO, cast
+from urllib.parse import quote
 from zipfile import BadZipFile, ZipFile, ZipInfo
 
 from minio import Minio
@@ -73,7 +76,11 @@ class ArchiveWriter:
     def _add(self, client: Minio, name: str) -> None:
         entry = ZipInfo(name)  # with a fixed date, so that restic deduplicates unchanged objects
         with closing(client.get_object(self._bucket, name)) as response:
-            headers = {key.lower(): value for key, value in response.headers.items()}
+            # The client can upload only ASCII headers.
+            headers = {
+                key.lower(): quote(value, f" {string.punctuation}", "latin-1")
+                for key, value in response.headers.items()
+            }
             tags = client.get_object_tags(self._bucket, name) if "x-amz-tagging-count" in headers else None
             kept = {key: each for key, each in headers.items() if key.startswith((*_HEADERS, "x-amz-meta-"))}
             entry.comment = json.dumps({"headers": kept, "tags": tags or {}}, sort_keys=True).encode()
@@ -95,7 +102,10 @@ def load_archive(client: Minio, bucket: str, file: Path) -> None:
     with _open_archive(file) as archive:
         if not client.bucket_exists(bucket):
             client.make_bucket(bucket)
-        for name in sorted(list_objects(client, bucket).keys() - archive.namelist(), reverse=True):
+        # SeaweedFS keeps an emptied folder for a while, and rejects an object with its name until then.
+        for name in sorted(_with_folders(list_objects(client, bucket)) - _with_folders(archive.namelist()))[
+            ::-1
+        ]:
             client.remove_object(bucket, name)
         for entry in archive.infolist():
             saved, tags = json.loads(entry.comment), Tags.new_object_tags()
@@ -111,6 +121,10 @@ def load_archive(client: Minio, bucket: str, file: Path) -> None:
                     tags=tags,
                     num_parallel_uploads=1,
                 )
+
+
+def _with_folders(names: Collection[str]) -> set[str]:
+    return {*names, *(name[: slash.end()] for name in names for slash in re.finditer("/", name))}
 
 
 @contextmanager
