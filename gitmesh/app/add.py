@@ -93,11 +93,13 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     addition = Addition(
         name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
     )
+    # Reported first, because an outdated module may be the reason why an option is rejected.
+    listener.show_notes(list(update_notes(tree, [name])))
     node, after = addition.prepare(request.node)
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
     providers = (module_of(each.provider) for each in wired if each.provider)
     notes = [*untested_notes(after, name), *update_notes(after, (name, *providers))]
-    listener.assignment_completed(notes)
+    listener.show_notes(notes)
     _commit(addition, after, own, node, listener)
     if request.pull_request and own.unpushed():
         added = _pull_request_result(own, node, propose_commits(own, own.title(node)))

@@ -60,8 +60,8 @@ class DraftListener(Protocol):
     def ask_secret(self, name: str) -> Secret:
         """Return the value of a secret that the operator supplies."""
 
-    def assignment_completed(self, notes: Sequence[str]) -> None:
-        """Report the notes about the choices and values that were filled in."""
+    def show_notes(self, notes: Sequence[str]) -> None:
+        """Report warnings, and the choices and values that were filled in."""
 
     def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
         """Return one of the `suitable` nodes. `why_not` maps every node to its problem, or to ""."""
@@ -115,7 +115,7 @@ class Addition(Struct, frozen=True):
             draft, _ = draft_assignment(base, module, node, wishes)
             for contract in sorted(set(_unprovided(draft.after(), id_).values())):
                 draft.checkout = self._with_provider(draft.checkout, contract, node)
-            self.listener.assignment_completed(complete_assignment(draft, module, id_, self.prompter))
+            self.listener.show_notes(complete_assignment(draft, module, id_, self.prompter))
             base = draft.after()
         return node, self._with_secrets(base, id_)
 
@@ -149,7 +149,7 @@ class Addition(Struct, frozen=True):
             raise RefusedError(
                 f"{problem}\nnothing was written; add a provider first:", f"gitmesh add {name}{alternatives}"
             )
-        self.listener.assignment_completed([f"{problem}, so {name} will be added too"])
+        self.listener.show_notes([f"{problem}, so {name} will be added too"])
         provider = replace(self, name=name, head=base, wishes=AssignOptions())
         return provider._draft(None if self.tree.assignments_of(name) else node)[1]
 

@@ -41,6 +41,7 @@ class Site(Struct, frozen=True):
     name: str
     edge: str
     address: str
+    path: str = ""
 
     @classmethod
     def of(cls, resolution: Resolution, id_: str) -> Site | None:
@@ -55,11 +56,16 @@ class Site(Struct, frozen=True):
             return None
         route = "web" if "web" in routes else next(iter(routes))
         node = resolution.mesh.nodes[node_of(routes[route])]
-        return cls(str(normalise_name(values[f"{route}.name"])), routes[route], node.public or node.address)
+        return cls(
+            str(normalise_name(values[f"{route}.name"])),
+            routes[route],
+            node.public or node.address,
+            str(values.get(f"{route}.path", "")),
+        )
 
     @property
     def url(self) -> str:
-        return f"https://{self.name}"
+        return f"https://{self.name}{self.path}"
 
     def visit(self, *, untrusted: bool = False, unresolved: bool = False) -> SiteProbe:
         """Request the front page. Nothing secret is sent.
@@ -95,7 +101,7 @@ class Site(Struct, frozen=True):
             socket.create_connection((host, 443), _TIMEOUT_SECONDS) as plain,
             context.wrap_socket(plain, server_hostname=self.name) as connection.sock,
         ):
-            connection.request("GET", "/", headers={"Connection": "close"})
+            connection.request("GET", f"{self.path}/", headers={"Connection": "close"})
             with connection.getresponse() as response:
                 return response.status
 
@@ -103,11 +109,15 @@ class Site(Struct, frozen=True):
 def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | None]:
     """Return the assignment's initial user name and secret ID. Each is None if it does not exist.
 
-    A secret that the software stores is a user's password. One read at each start is a token without a user.
+    Unless the module sets `admin-user`, a secret that the software stores is the password of `admin`, and one
+    that is read at each start is a token without a user.
     """
     binding = resolution.bindings.get((id_, ADMIN))
     if binding is None or binding.requirement.contract != "secret":
         return None, None
+    if user := resolution.mesh.modules[binding.consumer.module].admin_user:
+        site = Site.of(resolution, id_)
+        return user.replace("${web:name}", site.name if site else ""), f"{id_}.{ADMIN}"
     return ADMIN if binding.requirement.takes in ("first-start", "apply") else None, f"{id_}.{ADMIN}"
 
 

@@ -120,15 +120,16 @@ class _TerminalListener(Struct, frozen=True):
         self._print(f"the mesh has no `{module}` yet, so the bundled module will be added")
 
     def progress(self, activity: str) -> None:
-        self._print(activity)
+        self.show_notes([activity])
 
     def ask_secret(self, name: str) -> Secret:
         return read_secret_input(name, None, False, None)
 
-    def assignment_completed(self, notes: Sequence[str]) -> None:
-        self.shown.update(notes)
+    def show_notes(self, notes: Sequence[str]) -> None:
         for note in notes:
-            self._print(note)
+            if note not in self.shown:
+                self._print(note)
+        self.shown.update(notes)
 
     def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
         self._print(f"nodes for {module}:{suitability_table(why_not)}")

@@ -343,6 +343,7 @@ class Module(Struct, frozen=True, dict=True):
     """The contents of the source files that `from` refers to, by name."""
     texts: tuple[ModuleText, ...] = ()
     """Every text value that may contain references, collected once for all checks."""
+    admin_user: str | None = None
 
     @cached_property
     def runs(self) -> tuple[Container, ...]:

@@ -91,6 +91,7 @@ class _ModuleParser:
             name=self.name,
             at=self.at,
             seats=tuple(document.get("seats", ())),
+            admin_user=document.get("admin-user"),
             requires={
                 name: self._parse_requirement(name, each)
                 for name, each in document.get("requires", {}).items()

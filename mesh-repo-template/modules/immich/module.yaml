@@ -3,6 +3,7 @@
 # server/src/repositories/config.repository.ts) and https://github.com/immich-app/base-images.
 module: immich
 about: A photo and video library with backup from phones.
+admin-user: 'admin@${web:name}'
 requires:
   web:       {module: route, upstream: '${http:address}'}
   # Immich links a first sign-in to the local account with the same email address, unless it is the administrator's.

@@ -286,3 +286,14 @@ def test_shipped_modules_declare_first_user(settled: World, module: str, user: s
     file = {f"assignments/delphi/{module}.yaml": b"values: {web.name: new.example.org}\n"}
     resolution, _ = open_mesh(settled.mesh).with_files(file).resolve()
     assert first_login(resolution, f"{module}@delphi") == (user, f"{module}@delphi.admin")
+
+
+def test_site_and_user_follow_the_route(settled: World) -> None:
+    files = {
+        "modules/notes/module.yaml": NOTES.encode() + b"admin-user: 'owner@${web:name}'\n",
+        "assignments/delphi/notes.yaml": b"values: {web.name: new.example.org, web.path: /notes}\n",
+    }
+    resolution, refusals = open_mesh(settled.mesh).with_files(files).resolve()
+    site = Site.of(resolution, "notes@delphi")
+    assert not refusals and site and site.url == "https://new.example.org/notes"
+    assert first_login(resolution, "notes@delphi")[0] == "owner@new.example.org"

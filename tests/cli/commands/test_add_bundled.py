@@ -171,6 +171,18 @@ def test_provider_takes_a_supplied_secret_and_is_used_automatically(world, tmp_p
     assert committed(world).mesh.assignments["monitor@athens"].auto_use
 
 
+@pytest.mark.real
+def test_prometheus_brings_its_spread(world, registry):
+    for name in ("prometheus", "node-exporter"):
+        for image in re.findall(
+            r"image: [^/]+/(\S+)", release_files()[f"modules/{name}/module.yaml"].decode()
+        ):
+            registry.push(image)
+    prepare(world, registry)
+    add(world, "prometheus", *ON_ATHENS)
+    assert "node-exporter@sparta" in committed(world).mesh.assignments
+
+
 def test_prompts_for_a_secret(world, monkeypatch):
     prepare(world)
     monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
@@ -227,6 +239,14 @@ def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
     assert result["refusals"] == [] and result["plan"] and "+++ b/contracts/route.yaml" in result["diff"]
     assert all(each in (world.mesh / caddy).read_text() for each in (image, "0750", "admin.sock"))
     assert update(world)["changes"] == []
+
+
+def test_mesh_that_is_not_upgraded_gets_files_that_its_controller_can_read(tmp_path):
+    world, main = unpack("0.1.0", tmp_path / "released"), "modules/mariadb/module.yaml"
+    prepare(world)
+    add(world, "mariadb", *ON_ATHENS)
+    assert (world.mesh / main).read_bytes().startswith(release_files("0.2.0")[main])
+    assert not committed(world).mesh.assignments["mariadb@athens"].auto_use
 
 
 def test_conflict_blocks_the_mesh_until_it_is_resolved(tmp_path):

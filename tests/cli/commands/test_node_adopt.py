@@ -372,3 +372,11 @@ def test_json_explains_failed_adoption(mesh: Path) -> None:
     assert (done.exit_code, parsed["result"], len(parsed["left_alone"])) == (1, "failed", 3)
     done = adopt(mesh, *JSON, source=mesh / "nothing.json")
     assert done.exit_code == 2 and "does not exist" in validated_json("edited", done)["error"]["message"]
+
+
+def test_only_the_adopted_starter_application_is_copied(mesh: Path) -> None:
+    for name in ("gitea", "miniflux"):
+        shutil.rmtree(mesh / "modules" / name)
+    assert adopt(mesh).exit_code == 0
+    assert "gitea" in written_assignments(mesh)
+    assert open_mesh(mesh).mesh.modules.keys() & {"gitea", "miniflux"} == {"gitea"}
