@@ -102,6 +102,11 @@ def call_as(provider: App, user: str, path: str):
     return provider.browser().get(path, headers={"Authorization": f"Bearer {token}"})
 
 
+def restrict_gitea(site: Site, group: str) -> None:
+    claim = ("--required-claim-name=groups", f"--required-claim-value={group}")
+    App(site, "gitea").exec("gitea", "gitea", "admin", "auth", "update-oauth", "--id=1", *claim)
+
+
 def check_one_sign_in(site: Site) -> None:
     board, miniflux, gitea = browse(site, MEMBER, f"{BOARD}?day=1&week=2", *OIDC_STARTS)
     assert (board["url"], board["text"]) == (f"{BOARD}?day=1&week=2", BOARD_TEXT)
@@ -172,18 +177,14 @@ def test_sessions_of_disabled_users_and_former_members_end(provider: App) -> Non
 
 
 def test_sign_in_works_after_client_secrets_rotate(site: Site, provider: App) -> None:
-    gitea, restriction = (
-        App(site, "gitea"),
-        ("--required-claim-name=groups", "--required-claim-value=group:family"),
-    )
-    gitea.exec("gitea", "gitea", "admin", "auth", "update-oauth", "--id=1", *restriction)
+    gitea = App(site, "gitea")
+    restrict_gitea(site, "group:family")
     old = gitea.secret("sso")
     site.sh(f"gitmesh rotate gitea@{NODE}.sso && gitmesh rotate miniflux@{SECOND_NODE}.sso")
     site.deploy("Rotate the client secrets")
     assert request_token(provider, MEMBER, old)["error"] == "unauthorized_client"
     check_one_sign_in(site)
     assert 'value="group:family"' in open_session(gitea).get("/-/admin/auths/1").text
-    gitea.exec("gitea", "gitea", "admin", "auth", "update-oauth", "--id=1", "--required-claim-name=")
 
 
 @pytest.mark.parametrize("container", ["forward-auth", "provider"])
@@ -218,6 +219,7 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
         gitmesh set board@{NODE} web.groups '[timelords]'
     """)
     site.deploy("Switch to the external provider")
+    restrict_gitea(site, "timelords")
     member, outsider = Browser(site, BOARD), Browser(site, BOARD)
     assert outsider.submit(outsider.get("/"), user="rtyler", password="rtyler").status_code == 403
     assert member.submit(member.get("/"), user="dwho", password="dwho").text == BOARD_TEXT
