@@ -24,7 +24,7 @@ from gitmesh.host.fill.result import FilledAssignment, FilledDirectory
 from gitmesh.host.node.markers import MARKER, holds_anything
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLYING, AppliedAssignment, ManagedDirectory
-from gitmesh.host.runtimes.base import FILES, SECRETS, Runtime, RuntimeFile
+from gitmesh.host.runtimes.base import FILES, KEEP_FILE, SECRETS, Runtime, RuntimeFile
 
 
 class Placement(Struct):
@@ -225,11 +225,15 @@ def check_placed_files(
 def remove_obstacles(
     root: RootDir, items: Mapping[str, RuntimeFile], before: AppliedAssignment, placement: Placement
 ) -> None:
-    """Remove obsolete files that block a new file or folder. Other obsolete files are pruned last."""
+    """Remove obsolete files that block a new path, or that a container would read from a mounted folder.
+
+    Other obsolete files are pruned last.
+    """
     obsolete = before.files.keys() - items.keys()
     folders = {above for path in items for above in _parent_folders(path)} if obsolete else set()
     for path in sorted(obsolete):
-        if path in folders or not items.keys().isdisjoint(_parent_folders(path)):
+        is_mounted = f"{path.rpartition('/')[0]}/{KEEP_FILE}" in items
+        if is_mounted or path in folders or not items.keys().isdisjoint(_parent_folders(path)):
             placement.cleared.add(path)
             with suppress(NotADirectoryError):  # a killed run already wrote the replacement
                 found = root.stat(path)

@@ -21,6 +21,9 @@ FILES = "var/lib/gitmesh/files"
 SECRETS = "run/gitmesh/secrets"
 """The equivalent of `FILES` for files that contain secrets. Only the root user can enter it."""
 
+KEEP_FILE = ".keep"
+"""A file in each folder that is mounted whole, so that the folder exists even without other files."""
+
 APPLIED_SINCE_BOOT = "run/gitmesh/applied"
 """A file that exists once an apply has finished since the last boot."""
 
@@ -221,8 +224,7 @@ def container_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
                 applied=file.applied,
             )
         for folder in container.spec.folders:
-            # The folder must exist even while it has no files.
-            keep_file = f"{folder_path(filled.id, unit, folder)}/.keep"
+            keep_file = f"{folder_path(filled.id, unit, folder)}/{KEEP_FILE}"
             items[keep_file] = RuntimeFile(b"", 0o444, None, unit, "empty", applied=True)
         if container.env_file is not None:
             file = container.env_file

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, FileSpec
 from tests.host.fake_node import PASSWORD_FILE, Node, record_operations
 from tests.host.sample_declaration import DECLARATION
 
@@ -41,3 +42,19 @@ def test_c107_failed_removal_is_reported_and_retried(node: Node) -> None:
     assert record_operations(lambda: node.apply(EMPTY)) != []
     assert not gone.exists()
     assert node.apply(EMPTY) == {}
+
+
+@pytest.mark.parametrize(("action", "plain"), [("start", {}), ("reload", {"reload": {"signal": "HUP"}})])
+def test_consumer_file_is_removed_before_the_provider_reads_its_folder(
+    node: Node, monkeypatch: pytest.MonkeyPatch, action: str, plain: dict
+) -> None:
+    def apply(*consumers: str) -> None:
+        files = {f"/clients/{each}.client": FileSpec("text", "0:0", "0444", text=each) for each in consumers}
+        server = ContainerSpec(image="server", files=files, folders=("/clients",), plain=plain)
+        node.apply(replace(EMPTY, assignments={"sso@athens": AssignmentSpec("", containers={"s": server})}))
+
+    apply("stays", "leaves")
+    seen = []
+    monkeypatch.setattr(node.runtime, action, lambda *_: seen.extend(node.path.rglob("*.client")))
+    apply("stays")
+    assert [each.stem for each in seen] == ["stays"]
