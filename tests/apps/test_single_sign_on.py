@@ -214,6 +214,9 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
     site.add("sso-external")
     site.sh(f"""
         ssh {SECOND_NODE} 'cat > /etc/resolv.conf' < /etc/resolv.conf
+        gitmesh pin board@{NODE} web-sign-in sso-external@{NODE}
+        gitmesh pin miniflux@{SECOND_NODE} sso sso-external@{NODE}
+        rm -rf rotations.d  # a shared client has no secrets of its own to rotate
         gitmesh unassign sso {NODE} --yes
         gitmesh assign gitea {NODE} --use sso
         gitmesh set board@{NODE} web.groups '[timelords]'

@@ -29,7 +29,7 @@ _CALLBACKS = {
     "board": "/.gitmesh/sign-in/callback",
 }
 _CONFIG = Path("/var/lib/lemonldap-ng/conf/lmConf-1.json")
-_PORTAL = "use Lemonldap::NG::Portal::Main; Lemonldap::NG::Portal::Main->run({})"
+_PORTAL = "Lemonldap::NG::Portal::Main"
 
 
 def prepare(site: Site) -> None:
@@ -58,8 +58,8 @@ def prepare(site: Site) -> None:
     site.sh(f"""
         printf %s {shlex.quote(json.dumps(config))} > {_CONFIG}
         rm -rf /var/lib/lemonldap-ng/cache/*
-        systemd-run --collect --unit {UNIT} plackup --port 5001 -e '{_PORTAL}'
-        printf %s {_SECRET} | gitmesh hand sso-external@{NODE}.client-secret --stdin
+        systemd-run --collect --unit {UNIT} plackup --port 5001 -M{_PORTAL} -e '{_PORTAL}->run({{}})'
+        printf %s {_SECRET} | gitmesh hand --new sso-external@{NODE}.client-secret --stdin
     """)
     caddy = site.home / "hellas/modules/caddy/module.yaml"
     own_site = f"{ISSUER} {{\n          reverse_proxy {ADDRESS}:5001\n        }}\n        "
