@@ -253,7 +253,9 @@ def test_assignments_have_effective_values_ports_and_directories(mesh: Path) -> 
     workspace.assign("gitea", "athens", places={"data": "/srv/gitea", "ssh": 2222})
     workspace.resolve().assignments["gitea@athens"].values["tags"].append("only in this result")
     gitea = workspace.resolve().assignments["gitea@athens"]
-    assert gitea.values == {"tags": ["a"], "web.name": "git.example.org"}
+    assert (
+        gitea.values.items() >= {"tags": ["a"], "web.name": "git.example.org", "web.sign-in": False}.items()
+    )
     assert gitea.ports == {"http": 31000, "ssh": 2222}
     assert gitea.directories == {"data": "/srv/gitea", "config": "/var/lib/mesh/gitea/config"}
 

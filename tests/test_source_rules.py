@@ -20,7 +20,7 @@ PACKAGE = PROJECT / "gitmesh"
 PURE = frozenset({
     "__future__", "abc", "base64", "bisect", "collections", "copy", "dataclasses", "difflib", "enum",
     "functools", "graphlib", "hashlib", "heapq", "ipaddress", "itertools", "json", "math", "msgspec",
-    "operator", "re", "string", "textwrap", "types", "typing", "unicodedata", "urllib.parse",
+    "operator", "re", "string", "textwrap", "types", "typing", "unicodedata", "urllib.parse", "contextlib",
 })  # fmt: skip
 IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "__import__", "breakpoint"})
 

@@ -45,9 +45,9 @@ def uses_of(declarations: Iterable[Declaration | DeclarationOutline], record: Re
             id_,
             name,
             provider,
-            provider in specs[id_].needs,
-            f"{id_}.{name}" in routes,
-            f"{id_}.{name}" in sign_ins,
+            needed=provider in specs[id_].needs,
+            route=f"{id_}.{name}" in routes,
+            sign_in=f"{id_}.{name}" in sign_ins,
         )
         for id_ in sorted(specs)
         for name, provider in sorted(record.of(id_).providers.items())

@@ -101,7 +101,7 @@ def test_approvers_see_a_changed_peer_once(release: str) -> None:
     documents["mesh.yaml"] = (
         documents["mesh.yaml"].partition(b"gitmesh: ")[0] + f"gitmesh: '{release}'\n".encode()
     )
-    del documents["handed/backup-storage.yaml"]
+    del documents["handed/backup-storage.yaml"], documents["assignments/n5/app.yaml"]["values"]["web.sign-in"]
     before = published(documents)
     assert ("network.json" in before) == (release == "0.3.0")
     key = documents["nodes/n7.yaml"]["keys"]["wireguard"] = "C" * 42 + "A="

@@ -25,7 +25,7 @@ def test_fact_file_is_valid(path: Path) -> None:
     assert not facts.login.keys() - {"user", "password", "database"}
     for contract, variables in facts.wants.items():
         for form in variables.values():
-            assert form.format(**dict.fromkeys(contracts[contract].fields, "x"))
+            assert form.format(**dict.fromkeys((*contracts[contract].fields, *contracts[contract].asks), "x"))
     assert facts.file_variable.format("X") != "X"
 
 

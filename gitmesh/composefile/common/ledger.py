@@ -132,7 +132,9 @@ class Ledger(Struct):
     ) -> None:
         """Record a question that is settled once the mesh contains the `answers`."""
         command = " ".join(map(str, answers)) or None
-        self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, topic, answers)] = None
+        self.entries[
+            LedgerEntry(Disposition.ASKS, at, about, message, command, topic=topic, answers=answers)
+        ] = None
 
     def left_out(self, at: ComposeLine, about: str, message: str, *, topic: Topic | None = None) -> None:
         """Record a setting that is not imported, so the service may behave differently."""

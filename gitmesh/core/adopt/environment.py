@@ -96,7 +96,10 @@ def _infer_fields(
     elif requirement.kind is ProviderKind.MODULE and contract is not None and name in contract.fields:
         field = contract.fields[name]
         if field.derived is not None:
-            for inner, each in match_holes(field.derived, found):
+            # No separator precedes an optional path, so it would match part of the host name.
+            paths = [key for key, ask in contract.asks.items() if ask.schema.get("format") == "url-path"]
+            pattern = [each for each in field.derived if isinstance(each, str) or each.name not in paths]
+            for inner, each in match_holes(pattern, found):
                 yield from _infer_fields(mesh, requirement, inner.name, each)
         elif not field.secret:
             yield (requirement.name, name), found

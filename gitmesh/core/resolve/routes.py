@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from pathlib import PurePosixPath
+from itertools import accumulate
 
 from gitmesh.core.model.format_versions import V0_3, can_read, release_needed
 from gitmesh.core.model.hostname import canonical_hostname
@@ -38,7 +38,9 @@ def route_claims(reader: FieldReader, route: Binding) -> Iterator[tuple[str, str
     """Yield (ask, host name, path) for each address that the route serves. Raises `UnreadableFieldError`."""
     options = route_options(reader, route)
     # Another route at a parent of one of `paths` would hide it.
-    inner = (each for path in map(PurePosixPath, options.get("paths", ())) for each in (path, *path.parents))
+    inner = (
+        each for path in options.get("paths", ()) for each in accumulate(path.split("/"), "{}/{}".format)
+    )
     paths = {f"{options.get('path', '')}{each}".rstrip("/").lower() for each in ("", *inner)}
     names = [("name", reader.ask(route, "name"))]
     names += [(ask, each) for ask in ("aliases", "redirects") for each in options.get(ask, ())]

@@ -93,9 +93,10 @@ class CaddyEdge:
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or update the consumer's route. It has no answers: the mesh derives every field."""
-        is_new = consumer.as_ not in route_owners(self._read_config(backend)[0])
         try:
-            self._update_routes(backend, {consumer.as_: build_route(backend, consumer)}, ())
+            route = build_route(backend, consumer)
+            is_new = consumer.as_ not in route_owners(self._read_config(backend)[0])
+            self._update_routes(backend, {consumer.as_: route}, ())
         except RejectedError:
             if consumer.asks.get("sign-in") or consumer.asks.get("allow"):
                 self.remove(backend, consumer)  # the previous route may admit more visitors

@@ -5,7 +5,7 @@ set -euo pipefail
 shopt -s nullglob
 
 image_entrypoint=/usr/local/bin/docker-entrypoint.sh
-ini=${GITEA_APP_INI:-/etc/gitea/app.ini}
+ini=$GITEA_APP_INI
 # One file per variable, with the replaced lines. It is empty if app.ini had no such setting.
 saved=${ini%/*}/replaced
 

@@ -29,6 +29,7 @@ containers:
     user: '1000:1000'
     entrypoint: [/usr/bin/dumb-init, --, /opt/mesh/entrypoint]
     env:
+      GITEA_APP_INI: /etc/gitea/app.ini
       GITEA_CUSTOM: /opt/gitea/custom
       GITEA__database__DB_TYPE: postgres
       GITEA__database__HOST: '${database:host}:${database:port}'
