@@ -6,12 +6,13 @@ import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.waker import START_NEW_PULL
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
@@ -19,7 +20,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.isolation import confine_network
-from gitmesh.host.node.programs import has_systemd, run
+from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.pull.backup_worker import BackupWorker
 from gitmesh.host.pull.local_node import LocalNode
 
@@ -55,11 +56,20 @@ def routes_for(
 
 
 @contextmanager
-def local_worker(root: Path, progress: Callable[[str], None]) -> Iterator[BackupWorker]:
-    """Yield this node's worker, then start a pull to publish its results."""
+def local_worker(
+    root: Path, progress: Callable[[str], None], *, wait: bool = False
+) -> Iterator[BackupWorker]:
+    """Yield this node's worker, then start a pull to publish its results.
+
+    With `wait`, the pull finishes first, so that an immediate `gitmesh restore` finds the new points.
+    """
     with access.node_errors("backup"), confine_network(root), RootDir(root) as files:
         yield BackupWorker(LocalNode.read(read_installation(root), files, int(time.time())), progress)
-        if has_systemd(root):
+        if has_systemd(root) and wait:
+            progress("publishing the results")
+            with suppress(ContainerError):  # a slow pull does not make the backup fail
+                run("sh", "-c", START_NEW_PULL)
+        elif has_systemd(root):
             run("systemctl", "start", "--no-block", SERVICE)
 
 
@@ -67,7 +77,7 @@ def back_up_here(
     root: Path, name: str | None, progress: Callable[[str], None], *, verify: bool
 ) -> Iterator[Json]:
     """Take restore points on this node, and yield a result for each (schemas/backups.json)."""
-    with local_worker(root, progress) as worker:
+    with local_worker(root, progress, wait=True) as worker:
         jobs = {each.name: each for each in worker.jobs()}
         for each in select_sets(name, list(jobs)):
             if name or jobs[each].scheduled or jobs[each].state.failures:
