@@ -45,6 +45,7 @@ def request_json(
     *,
     basic_auth: tuple[str, Secret] | None = None,
     if_match: str = "",
+    accept: str = "*/*",
     limit: float,
 ) -> tuple[int, Any, str]:
     """Send a request to `server`, and return (status, JSON body or None, ETag or "").
@@ -55,7 +56,7 @@ def request_json(
     Raises `BackendDownError`, `BackendTimeoutError` and `RejectedError` outside the handler, so they carry no
     client frames, whose locals contain the password (S53).
     """
-    headers = {"Content-Type": "application/json", "Accept": "application/json"}
+    headers = {"Content-Type": "application/json", "Accept": accept}
     if basic_auth is not None:
         login, secret = basic_auth
         headers["Authorization"] = f"Basic {b64encode(login.encode() + b':' + secret.reveal()).decode()}"

@@ -187,7 +187,9 @@ class SeaweedFS(ServerAdapter):
         socket, path = f"{backend.location}/{ADMIN_SOCKET}", f"/etc/iam/identities/{file}"
         try:
             with RootDir(backend.root) as root, root.socket_address(socket) as address:
-                status, reply, _ = request_json("SeaweedFS", address, method, path, value, limit=self._limit)
+                status, reply, _ = request_json(
+                    "SeaweedFS", address, method, path, value, accept="application/json", limit=self._limit
+                )
         except OSError as error:
             raise BackendDownError(f"{socket}: {error.strerror}") from None
         if status >= 300 and status != 404:
