@@ -232,6 +232,7 @@ def as_summary(plan: MeshPlan) -> str:
 _ROUTINE_VERBS = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB, Verb.WAIT)
 _SUMMARY_TEMPLATES = {
     Verb.MAKE_DIRECTORY: "stores data in {why}",
+    Verb.GUARD_PORT: "closes {} to other containers",
     Verb.OPEN_PORT: "opens port {} ({why})",
     Verb.START: "starts {}",
     Verb.SERVE: "serves {}",

@@ -225,7 +225,7 @@ def test_wildcard_certificate_reaches_only_the_edge_and_is_renewed(house: LabMes
 
 
 def test_overview_is_published_behind_sign_in_and_kept_current(house: LabMesh) -> None:
-    house.sh("gitmesh add overview --node sparta --wait 0")
+    house.sh("gitmesh add overview --node sparta --wait 0 --yes", check=False)  # 1: not deployed yet
     house.sh("gitmesh deploy")
     house.until("the overview is built", lambda: "hosted" in visit(house, "overview", *SESSION))
     assert visit(house, "overview") == "401"

@@ -194,6 +194,7 @@ def test_own_certificate_serves_a_wildcard_until_its_route_is_removed(edge: Edge
     file = edge.bench.server.folder / "own.pem"
     file.write_bytes(self_signed("own.example.org", "*.own.example.org"))
     file.chmod(0o644)
+    edge.publish(edge.route("own"))  # its automatic certificate must not be preferred later
     edge.publish(edge.route("own", aliases=["*.own.example.org"], certificate=str(file)))
     assert edge.visit("any.own")[0] == 200
     with edge.bench.connected("own.example.org") as session:
