@@ -17,21 +17,25 @@ USER, PASSWORD = "mesh@example.org", 'GMCANARY"\\$x#1'
 class Mailpit:
     """An account that requires a login, after implicit TLS on port 465 and STARTTLS on other ports."""
 
-    def __init__(self, around: Enclosure, folder: Path, name: str, address: str) -> None:
-        require(MAILPIT.exists(), "Mailpit is not installed (conda-forge: mailpit)")
-        self._around, self._host = around, address.partition(":")[0]
-        folder.mkdir()
+    def __init__(self, around: Enclosure, folder: Path, host: str) -> None:
+        self._around, self._host = around, host
         self.certificate = folder / "certificate"
+
+    def start(self, name: str, port: int) -> None:
+        """Start the server with a certificate for `name`. It stops with the enclosure."""
+        require(MAILPIT.exists(), "Mailpit is not installed (conda-forge: mailpit)")
+        around, folder = self._around, self.certificate.parent
+        folder.mkdir()
         (folder / "users").write_text(f"{USER}:{PASSWORD}")
         key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {folder}/key"
         subject = f"-subj /CN={name} -addext subjectAltName=DNS:{name}"
         around.run(*f"openssl req -x509 {key} {subject} -out {self.certificate}".split())
         around.start(
             str(MAILPIT), "--disable-version-check", "--smtp-disable-rdns", "--enable-chaos",
-            f"--database={folder}/mail.db", f"--listen={self._host}:8025", f"--smtp={address}",
+            f"--database={folder}/mail.db", f"--listen={self._host}:8025", f"--smtp={self._host}:{port}",
             f"--smtp-auth-file={folder}/users", f"--smtp-tls-cert={self.certificate}",
             f"--smtp-tls-key={folder}/key",
-            "--smtp-require-tls" if address.endswith(":465") else "--smtp-require-starttls",
+            "--smtp-require-tls" if port == 465 else "--smtp-require-starttls",
             log=folder / "log",
         )  # fmt: skip
         self._call("messages", "--retry", "60", "--retry-delay", "1", "--retry-all-errors")

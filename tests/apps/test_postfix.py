@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
@@ -16,6 +15,7 @@ import pytest
 from tests.apps.images.postfix import IMAGES
 from tests.apps.layers import LAYERS
 from tests.apps.mailpit import PASSWORD, USER, Mailpit
+from tests.apps.wait import wait_until
 from tests.lab.enclosure import CommandResult, Enclosure, child_pids, enclosure
 from tests.real import PROJECT
 
@@ -27,19 +27,13 @@ LOGIN_DENIED = 67
 """An exit status of curl."""
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 90
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.3)
-
-
 class Relay:
     """Like a container, the relay keeps only /data between runs."""
 
     def __init__(self, around: Enclosure, folder: Path, port: int) -> None:
         self.around, self.folder, self.port = around, folder, port
-        self.account = Mailpit(around, folder / "account", SERVER, f"127.0.0.2:{port}")
+        self.account = Mailpit(around, folder / "account", "127.0.0.2")
+        self.account.start(SERVER, port)
         self.certificate = ""
         (folder / "data").mkdir(0o711)
 

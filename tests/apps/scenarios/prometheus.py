@@ -1,0 +1,26 @@
+"""Prometheus loads the alert rules and receives the metrics of pulls."""
+
+import json
+import shlex
+from typing import Any
+from urllib.parse import urlencode
+
+from tests.apps.app import App
+from tests.apps.site import Site
+from tests.apps.wait import wait_until
+
+
+def call(site: Site, path: str) -> Any:
+    address = site.sh("podman port hellas.prometheus.prometheus 9090").strip()
+    return json.loads(site.sh(shlex.join(["curl", "-fsS", f"http://{address}/api/v1/{path}"])))["data"]
+
+
+def query(site: Site, expression: str) -> list[Any]:
+    return call(site, f"query?{urlencode({'query': expression})}")["result"]
+
+
+def check_first_visit(app: App) -> None:
+    assert app.url not in app.site.sh("gitmesh list --format json")
+    (group,) = call(app.site, "rules")["groups"]
+    assert "GitmeshNodeSilent" in [each["name"] for each in group["rules"]]
+    wait_until(lambda: query(app.site, "gitmesh_last_pull_timestamp_seconds"))
