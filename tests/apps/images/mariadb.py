@@ -12,6 +12,7 @@ if [ "$1" = mariadbd ] && [ ! -d /var/lib/mysql/mysql ]; then
     mariadb-install-db --force --auth-root-authentication-method=normal --skip-test-db
     password=$(cat "$MARIADB_ROOT_PASSWORD_FILE")
     echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$password' WITH GRANT OPTION;" > /tmp/first.sql
+    echo "ALTER USER root@localhost IDENTIFIED BY '$password';" >> /tmp/first.sql
     set -- "$@" --init-file=/tmp/first.sql
 fi
 exec "$@"
