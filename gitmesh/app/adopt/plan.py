@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import ChainMap
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -63,7 +62,8 @@ def plan_adoption(checkout: Checkout, node: str, source: Path | None, pairs: Ite
         for name in STARTER_APPLICATIONS
         if not checkout.has_module_files(name)
     }
-    before, checkout = checkout, checkout.with_files(ChainMap(*bundled.values()))
+    before = checkout
+    checkout = checkout.with_files({path: blob for each in bundled.values() for path, blob in each.items()})
     modules, drafted = draft_missing_modules(checkout, node, matches, inspected)
     report: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)

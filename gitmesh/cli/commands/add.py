@@ -60,6 +60,7 @@ def add(
     pr: bool,
     repo: Path | None,
     form: str,
+    auto_use: bool | None,
     **options: tuple[str, ...],
 ) -> None:
     """Deploy a service, or list the available ones.
@@ -92,7 +93,7 @@ def add(
             folder=open_mesh(repo).require_settings().folder,
             name=name,
             node=node,
-            wishes=AssignOptions(**options),
+            wishes=AssignOptions(auto_use=auto_use, **options),
             wait_minutes=wait,
             vault_host=on,
             read_password=not no_password,

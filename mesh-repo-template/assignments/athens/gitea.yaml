@@ -8,11 +8,13 @@ pins:
   # objects (bucket)
   # stats (analytics-site)
   # scraped (scrape-token)
+  # sso (oidc)
 uses:
   # smtp (optional)
   # objects (optional)
   # stats (optional)
   # scraped (optional)
+  # sso (optional)
 place:
   # data (directory)
   # config (directory)

@@ -5,8 +5,10 @@ pins:
   # database (postgres-database)
   # web (route)
   # smtp (smtp)
+  # sso (oidc)
 uses:
   # smtp (optional)
+  # sso (optional)
 place:
   # data (directory)
   # http (port)

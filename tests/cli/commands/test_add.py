@@ -237,7 +237,8 @@ def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: 
     write_script(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
     result = add_json(mesh, "notes")
     assert result["result"] == "awaits-merge"
-    assert add_json(mesh, "notes") == result
+    # A repeated command finds the branch, and drafts nothing that it could report connections for.
+    assert add_json(mesh, "notes") == result | {"connections": []}
     branch = result["pull_request"]["branch"]
     assert last_pushed_commit(mesh, branch)[:2] == ["Add", "notes@delphi"]
     assert git(mesh.mesh, "rev-parse", "HEAD") == git(mesh.bare, "rev-parse", "main")

@@ -113,16 +113,22 @@ def test_suggested_options_draft_module_with_data_in_place(mesh, source):
 def test_warns_of_generated_password_for_existing_database(mesh, source):
     adopt(mesh, *MATCH, source=source)
     file = mesh / "modules/wiki/module.yaml"
-    file.write_bytes(drop(file.read_bytes(), ["requires", "database-url", "source"]))
-    assert "first: existing data may depend on the secret `database-url`" in adopt(mesh, source=source).output
+    file.write_bytes(drop(file.read_bytes(), ["requires", "database-password", "source"]))
+    assert (
+        "first: existing data may depend on the secret `database-password`"
+        in adopt(mesh, source=source).output
+    )
 
 
 def test_warns_of_first_start_secret_for_unknown_server(mesh, source):
     adopt(mesh, *MATCH, source=source)
     source.write_text(source.read_text().replace("PG_MAJOR", "MAJOR"))
     file, secret = mesh / "modules/wiki/module.yaml", {"module": "secret", "takes": "first-start"}
-    file.write_bytes(put(file.read_bytes(), ["requires", "database-url"], secret))
-    assert "first: existing data may depend on the secret `database-url`" in adopt(mesh, source=source).output
+    file.write_bytes(put(file.read_bytes(), ["requires", "database-password"], secret))
+    assert (
+        "first: existing data may depend on the secret `database-password`"
+        in adopt(mesh, source=source).output
+    )
 
 
 def test_keeps_hostname_and_warns_of_lost_name(mesh, source):
