@@ -3,11 +3,12 @@
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from tools.reference import codes, commands, configuration, defaults
+from tools.reference import applications, codes, commands, configuration, defaults
 
 FOLDER = Path(__file__).resolve().parents[2] / "docs" / "reference"
 
 PAGES: dict[str, tuple[str, Callable[[], Iterable[str]]]] = {
+    "applications.md": ("the bundled modules and their test results", applications.blocks),
     "cli.md": ("the commands' help texts", commands.blocks),
     "configuration.md": ("schemas/", configuration.blocks),
     "defaults-and-ports.md": ("tools/reference/defaults.py", defaults.blocks),

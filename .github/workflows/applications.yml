@@ -1,0 +1,34 @@
+name: applications
+
+# Runs every bundled module with its upstream images. The tests boot a machine as root, so they use the runner
+# in the repository variable ALL_TESTS_RUNNER if it is set (see all-tests.yml).
+on:
+  schedule:
+    - cron: '37 3 * * 1'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  upstream:
+    name: Upstream images
+    runs-on: ${{ vars.ALL_TESTS_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Test
+        run: |
+          as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
+          as_root env GITMESH_APPS_UPSTREAM=1 GITMESH_BLESS=1 GITMESH_REQUIRE_REAL=1 \
+            ./dev test tests/apps/test_applications.py
+      - name: Show the changes to the grades
+        if: ${{ !cancelled() }}
+        run: |
+          { echo '```diff'; git diff; echo '```'; } >> "$GITHUB_STEP_SUMMARY"
