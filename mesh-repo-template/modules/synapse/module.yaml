@@ -90,6 +90,12 @@ jobs:
   create-admin:
     at: init
     in: synapse
-    command: [register_new_matrix_user, --config, /etc/synapse/homeserver.yaml, --exists-ok, --admin, --user, admin,
-              --password-file, /run/secrets/admin]
+    # The job starts with the container, before the server listens.
+    command:
+      - sh
+      - -ec
+      - |
+        curl -fs --retry 300 --retry-delay 1 --retry-connrefused http://127.0.0.1:8008/health
+        register_new_matrix_user --config /etc/synapse/homeserver.yaml --exists-ok --admin --user admin \
+          --password-file /run/secrets/admin
     files: {/run/secrets/admin: '${admin:value}'}

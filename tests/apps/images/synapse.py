@@ -10,6 +10,7 @@ exec python -m synapse.app.homeserver --config-path "$SYNAPSE_CONFIG_PATH"
 
 IMAGES = {
     "ghcr.io/element-hq/synapse": AppImage(
+        debian=("curl",),
         conda=("python=3.13", "pip"),
         pypi=("matrix-synapse[oidc]==1.163.2", "psycopg2-binary"),
         files={"start.py": _START},

@@ -13,7 +13,8 @@ def check_first_visit(app: App) -> None:
     browser = app.browser()
     assert "Login required" in browser.get("/").text
     assert browser.get("/mw-config/index.php").status_code == 403
-    assert "Permission error" in browser.get("/wiki/Special:CreateAccount").text
+    assert "wpCreateaccount" not in browser.get("/wiki/Special:CreateAccount").text
+    assert "wpCreateaccount" in _administrator(app).get("/wiki/Special:CreateAccount").text
 
 
 def _administrator(app: App) -> Browser:

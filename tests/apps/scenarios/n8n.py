@@ -2,6 +2,7 @@
 
 from tests.apps.app import App
 from tests.apps.browser import Browser, checked
+from tests.apps.wait import wait_until
 
 
 def check_first_visit(app: App) -> None:
@@ -32,6 +33,7 @@ def write(app: App, text: str) -> None:
     version = {"versionId": workflow["versionId"]}
     checked(owner.post(f"/rest/workflows/{workflow['id']}/activate", json=version))
     url = f"{app.url}/webhook/{text}"
+    wait_until(lambda: app.browser().get(url).status_code == 401)  # n8n activates in the background
     assert checked(app.browser().get(url, auth=(text, "secret"))).json()["webhookUrl"] == url
 
 
