@@ -1,5 +1,6 @@
 """The generated reference is current and complete, and the site hooks preserve pages and broken links."""
 
+from difflib import unified_diff
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,8 +16,9 @@ from tools.reference import FOLDER, PAGES, render
 
 @pytest.mark.parametrize("name", PAGES)
 def test_page_is_up_to_date(name: str) -> None:
-    if (FOLDER / name).read_text("utf-8") != render(name):
-        pytest.fail(f"docs/reference/{name} is stale.\nRun: .venv/bin/python -m tools.reference")
+    stored, current = (FOLDER / name).read_text("utf-8"), render(name)
+    if diff := "".join(unified_diff(stored.splitlines(True), current.splitlines(True), n=1)):
+        pytest.fail(f"docs/reference/{name} is stale.\nRun: .venv/bin/python -m tools.reference\n{diff}")
 
 
 def test_every_command_and_subcommand_has_a_section() -> None:
