@@ -5,7 +5,7 @@ requires:
   web:      {module: route, upstream: '${http:address}'}
   smtp:     {module: smtp, optional: true, trusts-certificate: true}
   # Every user of the provider can create a vault, and still needs a master password. A pending invitation goes to the
-  # first user who signs in with its address. Source: https://github.com/dani-garcia/vaultwarden/blob/1.36.0/.env.template
+  # first user who signs in with its address. Source: https://github.com/dani-garcia/vaultwarden/blob/1.37.2/.env.template
   sso:      {module: oidc, optional: true, redirects: ['${web:url}/identity/connect/oidc-signin']}
   # The token for the `/admin` page, where you invite users.
   admin:    {module: secret}
@@ -13,7 +13,8 @@ requires:
   http:     {host: port, listens: 8080}
 containers:
   vaultwarden:
-    image: docker.io/vaultwarden/server:1.36.0@sha256:d626d04934cd1192ad8ced1adb975099fca78cec33ab467d2d3c923cde7f3b0c
+    # Keep this current: Bitwarden's clients update themselves, and can show an empty vault with an older server.
+    image: docker.io/vaultwarden/server:1.37.5@sha256:4fe17f415f90087377d37c755e0ea3cf189dcc6794e49cdd2a9adbb4937d9e1f
     upgrade: {minor: automatic}
     user: '1000:1000'
     env:
