@@ -66,6 +66,8 @@ containers:
                 clientId: '${sso:client-id}'
                 clientSecret: '${sso:client-secret}'
                 scope: '${sso:scopes}'
+                # Labels are unique and the local administrator's is `admin`, so a user of that name could not sign in.
+                storageLabelClaim: ''
                 # Not every provider accepts the mobile app's own URL scheme.
                 mobileOverrideEnabled: true
                 mobileRedirectUri: '${web:url}/api/oauth/mobile-redirect'
