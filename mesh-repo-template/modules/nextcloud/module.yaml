@@ -6,7 +6,7 @@ about: File sync and sharing, calendars and contacts.
 requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
-  # Installs `user_oidc` from Nextcloud's app store. If the provider's name resolves to a private address, set
+  # Installs `user_oidc` from Nextcloud's app store. Unless DNS has a reachable public address for the provider, set
   # `env.NC_allow_local_remote_servers` to 1, which also lets users make Nextcloud contact other private addresses.
   sso:
     module: oidc
@@ -61,7 +61,9 @@ containers:
       /var/www/html: data
     publish: [http]
     stop: {within: 60s}
-    health: {http: {port: http, path: /status.php}, within: 15m}
+    # Unlike /status.php, this path fails in maintenance mode and after a failed upgrade, which the image never retries.
+    # To finish one, run `php occ upgrade` and `php occ maintenance:mode --off` in the container.
+    health: {http: {port: http, path: /index.php/204}, within: 15m}
     when:
       sso:
         env:
