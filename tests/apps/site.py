@@ -138,6 +138,8 @@ def boot_site(folder: Path, **spares: int) -> Iterator[Site]:
             "--local=/#/",
             f"--local=/{DOMAIN}/",
             f"--address=/{DOMAIN}/{ADDRESS}",
+            "--local=/example.net/",
+            f"--address=/example.net/{_SERVERS}",  # servers outside the mesh, such as the mail account
         )
         around.start("dnsmasq", "--no-daemon", "--conf-file=/dev/null", *names, log=folder / "dns.log")
         storage = (f"--addr={_SERVERS}:8000", "--config=", "--cache-objects=false", str(folder / "backups"))

@@ -24,7 +24,6 @@ def prepare(site: Site) -> None:
     account = mail_account(site)
     if not account.certificate.exists():
         account.start(SERVER, 587)
-        site.sh(f"echo {ADDRESS} {SERVER} >> /etc/hosts")
     supply_secret(site, "password", PASSWORD)
     supply_secret(site, "authority", account.certificate.read_text())
 
