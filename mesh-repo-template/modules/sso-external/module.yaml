@@ -19,7 +19,13 @@ containers:
   forward-auth:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.3-alpine
     user: '65532:65532'
-    command: [--config=/etc/oauth2-proxy.toml]
+    # The job's wget leaves a zombie process after each HTTPS request. A shell reaps them, and oauth2-proxy does not.
+    entrypoint: [sh, -c]
+    command:
+      - |
+        trap 'kill $!; wait' TERM
+        oauth2-proxy --config=/etc/oauth2-proxy.toml &
+        wait $!
     files:
       /etc/oauth2-proxy.toml:
         toml:
