@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from itertools import product
@@ -71,7 +72,8 @@ def check_route(server: str, groups: Sequence[str], public: Sequence[str]) -> Js
 
 
 def _uri_matcher(pattern: str) -> Json:
-    return {"vars_regexp": {_URI: {"pattern": pattern}}}
+    # In Caddy 2.10, `vars_regexp` would expand the placeholders in a visitor's query.
+    return {"expression": f"{_URI}.matches({json.dumps(pattern)})"}
 
 
 def _call(server: str, page: str = "") -> dict[str, Json]:
