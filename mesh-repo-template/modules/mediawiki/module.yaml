@@ -34,6 +34,9 @@ containers:
       /etc/apache2/conf-enabled/mesh.conf: |
         php_value upload_max_filesize 64M
         php_value post_max_size 64M
+        # The image has no php.ini, so PHP would show its errors to visitors instead of logging them.
+        php_flag display_errors off
+        php_flag log_errors on
         <Location /mw-config>
           Require all denied
         </Location>
