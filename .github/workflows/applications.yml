@@ -16,19 +16,33 @@ concurrency:
 
 jobs:
   upstream:
-    name: Upstream images
+    name: Upstream images (${{ matrix.tests }})
+    strategy:
+      fail-fast: false
+      matrix:
+        # The first file only starts most providers. The others use them.
+        tests: [applications, wiring, single_sign_on]
     runs-on: ${{ vars.ALL_TESTS_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - name: Prepare a hosted runner
+        if: ${{ !vars.ALL_TESTS_RUNNER }}
+        run: |
+          # ./dev needs micromamba to install Mailpit.
+          "$CONDA/bin/conda" create -qy -p "$RUNNER_TEMP/micromamba" --override-channels -c conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/micromamba/bin/micromamba" /usr/local/bin
+          # Make room for the test registry, which keeps every image.
+          sudo rm -rf /usr/local/lib/android
       - name: Test
+        env:
+          TESTS: tests/apps/test_${{ matrix.tests }}.py
         run: |
           as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
-          as_root env GITMESH_APPS_UPSTREAM=1 GITMESH_BLESS=1 GITMESH_REQUIRE_REAL=1 \
-            ./dev test tests/apps/test_applications.py
+          as_root env GITMESH_APPS_UPSTREAM=1 GITMESH_BLESS=1 GITMESH_REQUIRE_REAL=1 ./dev test "$TESTS"
       - name: Show the changes to the grades
-        if: ${{ !cancelled() }}
+        if: ${{ !cancelled() && matrix.tests == 'applications' }}
         run: |
           { echo '```diff'; git diff; echo '```'; } >> "$GITHUB_STEP_SUMMARY"
