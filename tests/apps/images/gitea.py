@@ -1,7 +1,9 @@
 """conda-forge's Gitea.
 
-Emulates the GITEA__section__KEY and GITEA__section__KEY__FILE variables of
+Emulates the GITEA_APP_INI, GITEA__section__KEY and GITEA__section__KEY__FILE variables of
 https://github.com/go-gitea/gitea/blob/v1.25.3/docker/rootless/usr/local/bin/docker-setup.sh
+
+The user and the environment follow https://github.com/go-gitea/gitea/blob/main/Dockerfile.rootless
 """
 
 from tests.apps.image import AppImage
@@ -17,7 +19,7 @@ IMAGES = {
             ).read_text(),
             "usr/local/bin/gitea": '#!/bin/sh\nexec /opt/conda/bin/gitea --config /etc/gitea/app.ini "$@"\n',
         },
-        run="useradd --uid 1000 --home-dir /var/lib/gitea/git git && install -d -o git /opt/gitea/custom",
+        run="useradd --uid 1000 --home-dir /var/lib/gitea/git git",
         changes=(
             "ENV GITEA_WORK_DIR=/var/lib/gitea",
             "ENV HOME=/var/lib/gitea/git",
