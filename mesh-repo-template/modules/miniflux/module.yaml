@@ -17,6 +17,8 @@ containers:
     env:
       LISTEN_ADDR: 0.0.0.0:8080
       BASE_URL: '${web:url}'
+      # Restricts session cookies to HTTPS. Miniflux does not infer this from BASE_URL.
+      HTTPS: '1'
       RUN_MIGRATIONS: '1'
       CREATE_ADMIN: '1'
       ADMIN_USERNAME: admin

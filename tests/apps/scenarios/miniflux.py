@@ -5,7 +5,9 @@ from tests.apps.browser import checked
 
 
 def check_first_visit(app: App) -> None:
-    assert 'action="/login"' in checked(app.browser().get("/")).text
+    visitor = app.browser()
+    assert 'action="/login"' in checked(visitor.get("/")).text
+    assert {each.secure for each in visitor.cookies} == {True}
     assert (
         app.browser().post("/v1/users", json={"username": "visitor", "password": "visitor"}).status_code
         == 401
