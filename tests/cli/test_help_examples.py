@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from gitmesh.app.errors import CommandError
 from gitmesh.cli.main import COMMANDS, cli
 from gitmesh.cli.output.terminal import print_error
+from tests.cli.context import context_of
 
 TOP_COMMANDS = [name for commands in COMMANDS.values() for name in commands]
 
@@ -45,7 +46,7 @@ def test_each_help_has_an_example_that_parses(name: str) -> None:
     assert found, "no example"
     assert f"{example} ".startswith(f"{name} ")
     command, words = find_command(shlex.split(example.partition(" > ")[0].partition(" && ")[0]))
-    with click.Context(command, info_name=name, help_option_names=["-h", "--help"]) as ctx:
+    with context_of(command) as ctx:
         _, rest, _ = command.make_parser(ctx).parse_args(words)
     assert rest == []
 

@@ -10,6 +10,7 @@ import click
 import pytest
 
 from gitmesh.cli.main import cli
+from tests.cli.context import context_of
 from tests.real import PROJECT
 
 DOCS = [
@@ -81,12 +82,12 @@ def command_error(said: str) -> str | None:
     while isinstance(command, click.Group):
         if not words or words[0].isupper() or words[0].startswith("-"):
             return None
-        ctx = click.Context(command, help_option_names=["-h", "--help"])
+        ctx = context_of(command)
         found = command.get_command(ctx, words[0])
         if found is None:
             return f"there is no `{words[0]}`"
         command, words = found, words[1:]
-    ctx = click.Context(command, help_option_names=["-h", "--help"])
+    ctx = context_of(command)
     try:
         _, rest, _ = command.make_parser(ctx).parse_args([each for each in words if each])
     except click.BadOptionUsage:

@@ -15,6 +15,7 @@ from gitmesh import explain
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from gitmesh.report import page
+from tests.cli.context import context_of
 from tests.real import PROJECT
 from tests.rules import rules
 
@@ -58,7 +59,7 @@ def test_commands_on_pages_exist(line: str) -> None:
     command = cli.get_command(click.Context(cli), name)
     assert command is not None, f"no command is called {name}"
     if arguments:
-        command.make_context(name, arguments, help_option_names=["-h", "--help"])
+        command.make_context(name, arguments, context_of(cli))
 
 
 def test_it_prints_the_page() -> None:
