@@ -38,7 +38,7 @@ def images() -> dict[str, Image]:
             ),
             folders={"var/lib/postgresql/data": 999},
         ),
-        "library/caddy:2.10.2": Image(
+        "library/caddy:2.11.2": Image(
             programs=("/usr/bin/caddy",),
             changes=("ENV XDG_CONFIG_HOME=/config", "ENV XDG_DATA_HOME=/data", "ENV PATH=/usr/bin"),
         ),
@@ -60,7 +60,7 @@ def quick_start_images(authority: str) -> dict[str, Image]:
     forge = PROJECT / ".venv/forge/bin"
     for each in ("gitea", "caddy"):
         require((forge / each).exists(), f"no {each} (conda-forge has it)")
-    postgres, caddy = "library/postgres:17.6", "library/caddy:2.10.2"
+    postgres, caddy = "library/postgres:17.6", "library/caddy:2.11.2"
     usual = ("git", "bash", "curl", "head", "tr", "touch", "sed", "grep", "sync", "true")
     return {
         "gitea/gitea:1.25.3-rootless": Image(

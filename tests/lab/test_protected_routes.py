@@ -24,7 +24,7 @@ from tests.template import bundled_module
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = {"sparta": 12, FIRST_NODE: 13}
-CADDY = "library/caddy:2.10.2"
+CADDY = "library/caddy:2.11.2"
 SESSION = ("--cookie", "__Host-gitmesh=ada")
 PROTECTED = {"site@sparta": 8001, "site@delphi": 8001, "hosted@sparta": 8002}
 SITE = """\

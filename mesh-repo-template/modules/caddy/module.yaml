@@ -13,7 +13,7 @@ requires:
   scraped: {module: scrape, optional: true, address: '${metrics:address}'}
 containers:
   caddy:
-    image: docker.io/library/caddy:2.10.2@sha256:c3d7ee5d2b11f9dc54f947f68a734c84e9c9666c92c88a7f30b9cba5da182adb
+    image: docker.io/library/caddy:2.11.2@sha256:25cdc846626b62d05f6b633b9b40c2c9f6ef89b515dc76133cefd920f7dbe562
     # Start with the routes that Caddy saved in /config. A full disk or a power cut can truncate that file or a certificate,
     # which prevents all sites from starting. The saved configuration is therefore tried only once. If it fails,
     # Caddy starts from the Caddyfile, and the next pull restores every working route.

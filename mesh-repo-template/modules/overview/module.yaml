@@ -7,7 +7,7 @@ requires:
   site: {host: directory, owner: '0:0', mode: '0700'}
 containers:
   web:
-    image: docker.io/library/caddy:2.10.2@sha256:c3d7ee5d2b11f9dc54f947f68a734c84e9c9666c92c88a7f30b9cba5da182adb
+    image: docker.io/library/caddy:2.11.2@sha256:25cdc846626b62d05f6b633b9b40c2c9f6ef89b515dc76133cefd920f7dbe562
     command: [caddy, run, --config, /etc/caddy/Caddyfile]
     files:
       /etc/caddy/Caddyfile: |
