@@ -32,6 +32,7 @@ from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.app.workspace.shipped import has_current_formats
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.route import is_certificate_key
@@ -40,7 +41,7 @@ from gitmesh.repo.yaml.document import read
 
 
 def unassign_module(checkout: Checkout, module: str, node: str) -> MeshEdit:
-    """Return the edit that removes an assignment. Raises RefusedError if other assignments use it."""
+    """Return the edit that removes an assignment. Raises RefusedError if other assignments need it."""
     path = f"assignments/{node}/{module}.yaml"
     if path not in checkout.files:
         assignment = require_assignment(checkout, f"{module}@{node}")
@@ -48,19 +49,23 @@ def unassign_module(checkout: Checkout, module: str, node: str) -> MeshEdit:
             f"{assignment.id} is defined by the spread {assignment.at.file}\n"
             f"  to exclude this node, add `except: [{node}]` to that file"
         )
-    _check_no_consumers(checkout, f"{module}@{node}")
-    changes = {path: None, **rename_in_requests(checkout, {f"{module}@{node}": None})}
-    return MeshEdit(checkout, changes, [], [f"the data of {module}@{node} stays on {node}"])
+    id_ = f"{module}@{node}"
+    changes = {path: None, **rename_in_requests(checkout, {id_: None})}
+    if consumers := _consumers(checkout, id_):
+        _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
+    notes = [f"{each} stops using `{name}`" for each, name in consumers]
+    return MeshEdit(checkout, changes, [], [*notes, f"the data of {id_} stays on {node}"])
 
 
-def _check_no_consumers(checkout: Checkout, id_: str) -> None:
-    """Raise RefusedError, listing the consumers, if other assignments use this provider (B21)."""
-    consumers = _consumers(checkout, id_)
-    if consumers:
-        lines = [
-            f"  {each}.{name}    {_provider_change_hint(checkout.mesh, each, name)}"
-            for each, name in consumers
-        ]
+def _check_consumers_disconnect(before: Checkout, after: Checkout, id_: str) -> None:
+    """Raise RefusedError, listing the provider's consumers, unless `auto-use` disconnects them all (B21)."""
+    old, new = (each.resolve()[0].mesh.assignments for each in (before, after))
+    lines = [
+        f"  {each}.{name}    {_provider_change_hint(before.mesh, each, name)}"
+        for each, name in _consumers(before, id_)
+        if name not in old[each].automatic or name in new[each].automatic
+    ]
+    if lines:
         last = "nothing was written; give these consumers another provider or unassign them first"
         raise RefusedError("\n".join((f"{id_} is still used:", *lines, last)))
 
@@ -72,7 +77,12 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
         return "needs the vault, which can be moved but not removed (docs/how-to/recover-vault.md)"
     if requirement is not None and requirement.seat is not None:
         return f"give the seat `{requirement.seat}` to another assignment"
-    return f"gitmesh pin {consumer} {name} PROVIDER"
+    pin, assignment = f"gitmesh pin {consumer} {name} PROVIDER", mesh.assignments[consumer]
+    if assignment.spread is not None:
+        return f"{pin}  # or: git rm {assignment.at.file}"
+    if requirement is not None and requirement.optional and has_current_formats(mesh):
+        return f"{pin}  # or: gitmesh assign {assignment.module} {assignment.node} --without {name}"
+    return pin
 
 
 def _consumers(checkout: Checkout, id_: str) -> list[tuple[str, str]]:

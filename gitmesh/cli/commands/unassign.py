@@ -27,7 +27,8 @@ def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) ->
     """Remove a service from a node, keeping its data.
 
     The data of MODULE stays on NODE until you delete it with `gitmesh purge`. In a terminal, asks for
-    confirmation first. If other services still use this service, lists them and exits with 3.
+    confirmation first. If other services still need this service, lists them and exits with 3. Services that
+    use it only through `auto-use` are disconnected if it is their last provider.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
