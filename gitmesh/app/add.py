@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.app.add_draft import Addition, DraftListener, changed_paths
 from gitmesh.app.add_wiring import Connection, connections
-from gitmesh.app.bundled import untested_notes, update_notes
+from gitmesh.app.bundled import bundled_consumers, untested_notes, update_notes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import Route, route_to
 from gitmesh.app.nodes.await_service import await_service
@@ -87,9 +87,11 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
         for node, proposed in own.proposed_branches().items():
             is_requested = node == request.node or not (request.node or head.assignments_of(name))
             if is_requested and f"{name}@{node}" not in head.mesh.assignments:
-                return _pull_request_result(
-                    own, node, ensure_pull_request(own.folder, proposed, own.title(node))
-                )
+                proposal = ensure_pull_request(own.folder, proposed, own.title(node))
+                resolution, refused = open_mesh(own.folder, f"origin/{proposed}").resolve()
+                is_valid = not refused and f"{name}@{node}" in resolution.mesh.assignments
+                wired = list(connections(resolution, f"{name}@{node}")) if is_valid else []
+                return replace(_pull_request_result(own, node, proposal), connections=wired)
     addition = Addition(
         name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
     )
@@ -98,7 +100,8 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     node, after = addition.prepare(request.node)
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
     providers = (module_of(each.provider) for each in wired if each.provider)
-    notes = [*untested_notes(after, name), *update_notes(after, (name, *providers))]
+    related = (name, *providers, *bundled_consumers(after, name))
+    notes = [*untested_notes(after, name), *update_notes(after, related)]
     listener.show_notes(notes)
     _commit(addition, after, own, node, listener)
     if request.pull_request and own.unpushed():
@@ -146,7 +149,7 @@ def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddR
             notes=[f"{id_} is committed on the branch {branch}, and only main is deployed"],
             next=[
                 f"git push -u origin {branch}",
-                f"git switch main && gitmesh add {own.module}  # once merged",
+                f"git switch main && gitmesh add {own.module} --node {node}  # once merged",
             ],
         )
     if own.unpushed():

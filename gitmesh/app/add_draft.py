@@ -19,7 +19,7 @@ from gitmesh.app.bundled import (
 )
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.keys.hand import hand_secret
-from gitmesh.app.workspace.arguments import check_node_exists
+from gitmesh.app.workspace.arguments import check_node_exists, describe_setting
 from gitmesh.app.workspace.assign import (
     AssignOptions,
     AssignPrompter,
@@ -185,6 +185,8 @@ class Addition(Struct, frozen=True):
             return copy_module(self.head, self.name, self.listener.progress)
         if self.name in self.tree.mesh.modules:
             raise UsageError(f"`{self.name}` belongs to a catalogue that is not committed", "git status")
+        if providers := providing_modules(self.tree.mesh, self.name):
+            raise UsageError(f"`{self.name}` is a contract, not a module", f"gitmesh add {providers[0]}")
         known = sorted({*self.tree.mesh.modules, *shipped_modules()})
         hint = did_you_mean(self.name, known)
         raise UsageError(
@@ -252,7 +254,11 @@ class Addition(Struct, frozen=True):
         if all(each in missing or each.code is Code.HANDED_MISSING for each in refusals) and (
             missing or _missing_secrets(after, id_)
         ):
-            lines = [f"{each.subject}: {each.message}" for each in missing]
+            about = partial(describe_setting, after.mesh, after.mesh.modules[self.name])
+            lines = [
+                f"{each.subject}: {each.message}{about(each.subject.removeprefix(f'{id_}.'))}"
+                for each in missing
+            ]
             lines += (
                 f"{name}: the secret is missing; supply it first:\n"
                 f"  gitmesh hand --new {name} --strip-newline --file FILE"

@@ -85,7 +85,9 @@ def assign_with_copy(
     )
     main = module_path(name)
     if main not in release_files() or checkout.has_module_files(name):
-        return assign(checkout)
+        edit, notes = assign(checkout)
+        outdated = update_notes(checkout, [name] if options.uses or options.auto_use else [])
+        return replace(edit, notes=[*edit.notes, *outdated]), notes
     copied = copy_module(checkout, name, lambda _: None)
     if node in checkout.mesh.nodes:
         copied.check_architecture(checkout.mesh.nodes[node])
@@ -137,6 +139,14 @@ def untested_notes(checkout: Checkout, name: str) -> Iterator[str]:
                     f"warning: the {name} module has never been run in gitmesh's tests; "
                     "check that it works before you rely on it"
                 )
+
+
+def bundled_consumers(checkout: Checkout, provider: str) -> Iterator[str]:
+    """Yield the assigned modules whose version in this release has a contract of the module `provider`."""
+    provided = {f"contracts/{each}.yaml" for each in checkout.mesh.modules[provider].provides}
+    for name in filter(checkout.assignments_of, shipped_modules()):
+        if provided.intersection(contracts_of(release_files(), module_path(name))):
+            yield name
 
 
 def update_notes(checkout: Checkout, modules: Iterable[str]) -> Iterator[str]:

@@ -43,7 +43,9 @@ class TerminalPrompter:
         chosen = click.prompt("Number", type=click.IntRange(1, len(candidates)))
         return list(candidates)[chosen - 1]
 
-    def ask_value(self, key: str, rejected: UsageError | None) -> str:
+    def ask_value(self, key: str, description: str, rejected: UsageError | None) -> str:
         if rejected:
             print_error(rejected)
+        elif description:
+            click.echo(description)
         return str(click.prompt(f"Value of `{key}` (leave empty to skip)", default="", show_default=False))

@@ -220,6 +220,7 @@ def as_summary(plan: MeshPlan) -> str:
             if step.verb in _SUMMARY_TEMPLATES
             else _describe_step(step)
             for step in each.steps
+            if step.verb not in (Verb.WAIT, Verb.CHANGE_ORDER)
             if each.change != "new" or step.verb not in _ROUTINE_VERBS
         )
         lines += [f"{each.assignment}: {each.change}", *(f"  {line}" for line in details)]
@@ -229,14 +230,18 @@ def as_summary(plan: MeshPlan) -> str:
     return "\n".join(["the plan:", *(f"  {safe(each)}" for each in lines or ["nothing changes"])])
 
 
-_ROUTINE_VERBS = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB, Verb.WAIT)
+_ROUTINE_VERBS = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB)
 _SUMMARY_TEMPLATES = {
     Verb.MAKE_DIRECTORY: "stores data in {why}",
     Verb.GUARD_PORT: "closes {} to other containers",
     Verb.OPEN_PORT: "opens port {} ({why})",
     Verb.START: "starts {}",
     Verb.SERVE: "serves {}",
-    Verb.ENSURE_LOGIN: "creates a login for {}",
+    Verb.ENSURE_LOGIN: "creates or updates the login of {}",
+    Verb.MAKE_SECRET: "generates the secret {}",
+    Verb.TAKE_SECRET: "uses your secret {}",
+    Verb.RECREATE: "restarts {} with new settings",
+    Verb.CHANGE_JOB: "updates the job {}",
 }
 
 

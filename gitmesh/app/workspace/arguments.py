@@ -18,6 +18,7 @@ from gitmesh.core.resolve.setting_checks import setting_problem
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import PASTED
+from gitmesh.report.safe import safe
 
 
 def require_module(mesh: Mesh, name: str) -> Module:
@@ -210,8 +211,14 @@ def validate_value(mesh: Mesh, module: Module, key: str, value: Json) -> Json:
     else:
         problem = check_value(_setting_schema(mesh, module, key), value)
     if problem is not None:
-        raise UsageError(f"invalid value for `{key}`: {problem}")
+        raise UsageError(f"invalid value for `{key}`: {problem}{describe_setting(mesh, module, key)}")
     return value
+
+
+def describe_setting(mesh: Mesh, module: Module, key: str) -> str:
+    """Return the setting's description as a further line of a message, or "" if it has none."""
+    description = value_schemas(mesh, module).get(key, {}).get("description")
+    return f"\n  {safe(str(description))}" if description else ""
 
 
 def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> None:

@@ -15,6 +15,7 @@ from gitmesh.app.workspace.arguments import (
     check_node_exists,
     check_pin,
     check_seat,
+    describe_setting,
     lookup_requirement,
     parse_place,
     parse_value,
@@ -73,7 +74,7 @@ class AssignPrompter(Protocol):
     def choose_provider(self, requirement: str, candidates: Mapping[str, str]) -> str:
         """Return one of `candidates`, which maps provider IDs to descriptions."""
 
-    def ask_value(self, key: str, rejected: UsageError | None) -> str:
+    def ask_value(self, key: str, description: str, rejected: UsageError | None) -> str:
         """Return the text of a value, or "" to skip it. `rejected` is the error of the previous attempt."""
 
 
@@ -363,8 +364,8 @@ def _ask_values(draft: AssignmentDraft, module: Module, id_: str, prompter: Assi
     known = value_schemas(after.mesh, module)
     own_refusals = [each for each in after.resolve()[1] if each.subject.startswith(f"{id_}.")]
     for key in _missing_value_keys(own_refusals, id_):
-        rejected = None
-        while key in known and (text := prompter.ask_value(key, rejected)):
+        rejected, description = None, describe_setting(after.mesh, module, key).strip()
+        while key in known and (text := prompter.ask_value(key, description, rejected)):
             try:
                 draft.put(["values", key], parse_value(after.mesh, module, key, text))
                 break

@@ -20,10 +20,11 @@ from gitmesh.app.workspace.catalogues import (
     selects_bundled,
 )
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import write_changes
+from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli import completers
 from gitmesh.cli.options import make_format_option, repo_option
+from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
@@ -275,3 +276,5 @@ def _print_result(
             if refusals:
                 click.echo("\nstill to fix:\n")
                 click.echo(refusals_text(refusals, after.files), nl=False)
+            if written:
+                print_commit_hint(next_step(after, summary.changes))

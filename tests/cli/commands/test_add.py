@@ -197,10 +197,15 @@ def test_stops_after_push_if_approval_is_required(mesh: World) -> None:
 
 def test_prompts_for_node_and_value_and_can_be_declined(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
-    asks = NOTES.replace("requires:", "requires:\n  title: {operator: {type: string}}")
+    asks = NOTES.replace(
+        "requires:", "requires:\n  title: {operator: {type: string, description: A heading.}}"
+    )
     mesh.write("modules/notes/module.yaml", asks.replace("env: {", "env: {TITLE: '${title:value}', "))
     done = CliRunner().invoke(cli, ["add", "notes", "--repo", str(mesh.mesh)], input="sparta\nOurs\nn\n")
-    assert "Value of `title`" in done.stdout and "to commit: assignments/sparta/notes.yaml" in done.stdout
+    assert (
+        "A heading.\nValue of `title`" in done.stdout
+        and "to commit: assignments/sparta/notes.yaml" in done.stdout
+    )
     assert done.exit_code == 1 and git(mesh.mesh, "status", "--short") == "?? modules/notes/"
 
 
@@ -237,8 +242,7 @@ def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: 
     write_script(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
     result = add_json(mesh, "notes")
     assert result["result"] == "awaits-merge"
-    # A repeated command finds the branch, and drafts nothing that it could report connections for.
-    assert add_json(mesh, "notes") == result | {"connections": []}
+    assert result["connections"] and add_json(mesh, "notes") == result
     branch = result["pull_request"]["branch"]
     assert last_pushed_commit(mesh, branch)[:2] == ["Add", "notes@delphi"]
     assert git(mesh.mesh, "rev-parse", "HEAD") == git(mesh.bare, "rev-parse", "main")

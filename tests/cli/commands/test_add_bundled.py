@@ -18,6 +18,7 @@ from tests.cli.commands.test_add import add, add_json
 from tests.cli.mesh_setup import gitmesh
 from tests.host.servers import free_port
 from tests.images.local_registry import serving
+from tests.template import bundled_module
 from tests.world import git
 from tests.years.released import RELEASES, unpack
 
@@ -54,6 +55,7 @@ containers:
 provides:
   scrape: {}
 """.replace("DIGEST", "a" * 64)
+PLAIN_MONITOR = re.sub(r"(?m)^(requires|.*licence):.*\n", "", MONITOR)
 ON_ATHENS = ("--node", "athens", "--yes")
 
 
@@ -181,6 +183,9 @@ def test_prometheus_brings_its_spread(world, registry):
     prepare(world, registry)
     add(world, "prometheus", *ON_ATHENS)
     assert "node-exporter@sparta" in committed(world).mesh.assignments
+    unassign = ("unassign", "prometheus", "athens", "--repo", world.mesh)
+    git(world.mesh, *re.search("git (rm .*)", gitmesh(*unassign).stderr)[1].split())
+    assert gitmesh(*unassign).exit_code == 0
 
 
 def test_prompts_for_a_secret(world, monkeypatch):
@@ -260,3 +265,44 @@ def test_conflict_blocks_the_mesh_until_it_is_resolved(tmp_path):
     world.write(path, re.sub(r"(?m)^([<=>]{7}|about: An ).*\n", "", (world.mesh / path).read_text()))
     assert update(world, "smtp")["changes"] == [] and not open_mesh(world.mesh).refused
     assert "Our mail." in (world.mesh / path).read_text()
+
+
+def test_unassign_disconnects_automatic_consumers_of_the_last_provider(world):
+    def unassign():
+        return gitmesh("unassign", "monitor", "athens", "--repo", world.mesh)
+
+    world.write("modules/monitor/module.yaml", PLAIN_MONITOR)
+    world.write("assignments/athens/monitor.yaml", "{}\n")
+    world.edit("assignments/delphi/caddy.yaml", ["auto-use"], True)
+    world.commit_push()
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+    world.write("assignments/sparta/monitor.yaml", "{}\n")
+    assert unassign().exit_code == 3
+    git(world.mesh, "clean", "-fdq")
+    done = unassign()
+    assert done.exit_code == 0 and "caddy@delphi" in done.stdout
+    assert not open_mesh(world.mesh).resolve()[1]
+
+
+def test_outdated_consumer_is_named_with_its_update(tmp_path):
+    world = unpack("0.2.0", tmp_path / "released")
+    upgrade(world)
+    world.write("modules/monitor/module.yaml", PLAIN_MONITOR)
+    prepare(world)
+    assert "gitmesh catalogue update caddy" in str(add_json(world, "monitor", *ON_ATHENS)["notes"])
+    used = gitmesh("assign", "caddy", "delphi", "--use", "scraped", "--repo", world.mesh)
+    assert "gitmesh catalogue update caddy" in used.stdout
+    assert "next: git add" in gitmesh("catalogue", "update", "caddy", "--yes", "--repo", world.mesh).stdout
+
+
+def test_contract_name_leads_to_its_provider(world):
+    assert add_json(world, "smtp", code=2)["error"]["command"] == "gitmesh add postfix"
+
+
+def test_missing_and_invalid_values_are_described(world):
+    for path, blob in bundled_module("postfix").items():
+        world.write(path, blob.decode())
+    prepare(world)
+    assert "before the @" in add(world, "postfix", *ON_ATHENS, code=3).stderr
+    assert "before the @" in add(world, "postfix", *ON_ATHENS, "--set=sender=a@example.org", code=2).stderr
