@@ -128,6 +128,7 @@ def test_only_current_logins_can_send_as_the_account(relay: Relay) -> None:
 def test_account_fault_is_reported_and_loses_no_mail(relay: Relay, fault: dict) -> None:
     relay.account.reject_senders(0 if fault else 100)
     with relay.running(**fault):
+        assert relay.run("/opt/mesh/check-account", "--new-settings").status == bool(fault)
         assert relay.run("/opt/mesh/check-account").status == bool(fault)
         assert relay.provision("ensure") == relay.send() == 0
         wait_until(relay.has_deferred_mail)
@@ -139,3 +140,7 @@ def test_account_fault_is_reported_and_loses_no_mail(relay: Relay, fault: dict) 
         assert relay.send() == 0
         wait_until(lambda: len(relay.account.messages()) == 2)
         assert relay.run("/opt/mesh/check-account").status == 0
+        (relay.root / "tmp/account-works").unlink()
+        relay.write("etc/hosts", "")  # an outage
+        assert relay.run("/opt/mesh/check-account", "--new-settings").status == 0
+        assert relay.run("/opt/mesh/check-account").status == 1

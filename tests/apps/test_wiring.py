@@ -141,7 +141,9 @@ def test_restore_brings_back_an_attachment(site: Site, gitea: Gitea) -> None:
 def test_wrong_account_password_appears_in_status_and_alerts(site: Site, gitea: Gitea) -> None:
     def use_password(password: str) -> dict[str, str]:
         supply_secret(site, "password", password)
-        site.deploy("Change the mail account's password")
+        site.sh("git commit -qam 'Change the mail password' && git push -q")
+        synced = site.sh("gitmesh sync", check=False)
+        assert password != PASSWORD or "check-settings" not in synced
         site.sh("systemctl start hellas.postfix.check-account.job.service", check=False)
         status = synced_status(site)
         print(site.sh("gitmesh status", check=False))

@@ -48,6 +48,10 @@ def failure_result(root: RootDir, unit: str) -> str | None:
     return None if blob is None else blob.decode()
 
 
+def forget_failure(root: RootDir, unit: str) -> None:
+    root.remove(f"{_FAILED}/{unit}")
+
+
 def was_skipped(root: RootDir, unit: str) -> bool:
     """Return whether the job skipped a scheduled run and has not run since."""
     return root.exists(f"{_SKIPPED}/{unit}")

@@ -64,7 +64,7 @@ from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_s
 from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.init_job_runner import JobPendingError, job_running_message, run_init_job
 from gitmesh.host.runtimes.installed_units import InstalledUnits
-from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result
+from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result, forget_failure
 from gitmesh.host.runtimes.job_units import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds, restart_times
 from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
@@ -84,6 +84,7 @@ from gitmesh.host.runtimes.units import (
     assignment_units,
     init_jobs_before,
     job_service_name,
+    post_start_jobs,
     render_quadlet,
     render_service,
     start_dependencies,
@@ -374,6 +375,8 @@ class PodmanRuntime:
     def _start_or_restart(self, verb: str, filled: FilledAssignment, container: str) -> None:
         unit, spec = self._owner.service(filled.id, container), filled.containers[container].spec
         self._clear_cache()
+        for job in post_start_jobs(self._owner, filled, container):
+            forget_failure(self._root, job)  # the start reruns the job, possibly with corrected settings
         try:
             systemctl(verb, unit)
         except ContainerError:

@@ -2,10 +2,18 @@
 # Fail if the mail account rejects the login or delays mail. `gitmesh status` shows the output.
 set -euo pipefail
 
+retry='After a correction, this result remains until the next check, in about five minutes.'
 fail() {
-    printf '%s\n' "$@" >&2
+    printf '%s\n' "$@" "$retry" >&2
     exit 1
 }
+
+# A failed init job stays failed until the next start, so it must ignore outages of settings that have worked.
+settings=$({ cat /run/secrets/{account,authority} 2> /dev/null || true; echo "$TLS"; } | sha256sum)
+if [ "${1-}" = --new-settings ]; then
+    if grep -qsxF "$settings" /data/working-settings; then exit 0; fi
+    retry='To test the same settings again, run `gitmesh restart postfix`.'
+fi
 
 # The job can start together with the container.
 for _ in {1..60}; do
@@ -28,6 +36,8 @@ error=$(curl --silent --show-error --max-time 30 --noproxy '*' --ssl-reqd --cace
     *) fail "Cannot connect securely to $SERVER:$PORT: ${error%%$'\n'*}" 'Check the values `server`, `port` and `tls`.' ;;
 esac
 touch /tmp/account-works
+(umask 077 && echo "$settings" > /data/working-settings)
+[ "${1-}" != --new-settings ] || exit 0
 
 # The server's replies contain recipients' addresses, which must not be published in the node's report.
 [ "$delayed" = 0 ] || fail "$SERVER has not accepted $delayed queued message(s)." \

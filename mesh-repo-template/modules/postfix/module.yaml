@@ -44,6 +44,8 @@ containers:
 jobs:
   # This is not a health check, because the relay must keep accepting mail while the account is unavailable.
   check-account: {at: every 5m, in: postfix, command: [/opt/mesh/check-account]}
+  # Reports a mistake immediately, instead of five minutes after the deployment.
+  check-settings: {at: init, in: postfix, command: [/opt/mesh/check-account, --new-settings]}
 provides:
   smtp:
     accepts: {trusts-certificate: {const: true}}
