@@ -21,6 +21,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.bindings import ResolvedSecret
+from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.git.history import versions
 from gitmesh.repo.load.drop_ins import Keys
 from gitmesh.repo.yaml.document import read
@@ -70,18 +71,19 @@ def _select_with_exposed(
 ) -> tuple[Mapping[str, ResolvedSecret], list[str], list[str]]:
     """Return all secrets, the selected IDs, and the selected IDs whose revoked value may still work."""
     resolution, refused = checkout.resolve()
-    chosen = _select_secrets(resolution.secrets, names, all_of, refused)
+    chosen = _select_secrets(resolution, names, all_of, refused)
     exposed = sorted(fetch_exposed_secrets(checkout, resolution).intersection(chosen))
     return resolution.secrets, chosen, exposed
 
 
 def _select_secrets(
-    secrets: Mapping[str, ResolvedSecret],
+    resolution: Resolution,
     names: Sequence[str],
     all_of: str | None,
     refused: Collection[Refusal],
 ) -> list[str]:
     """Return `names` and the rotatable logins at `all_of`. Raise UsageError if unknown or empty."""
+    secrets = resolution.secrets
     rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
     by_module: dict[str, list[str]] = {}
     for id_ in sorted(secrets):
@@ -92,9 +94,16 @@ def _select_secrets(
             raise UsageError(f"specify one of this assignment's secrets: {', '.join(own)}")
         if name not in secrets:
             raise unknown_name_error("secret", name, rotating, refused)
-    logins = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
+    # A provider without an adapter, such as `sso`, is not the applier of its consumers' secrets.
+    servers = {
+        ".".join(key): each.by for key, each in resolution.bindings.items() if each.contract.name != "secret"
+    }
+    provider_of = {
+        id_: each.applier or servers.get(id_) for id_, each in secrets.items() if each.rotation != "never"
+    }
+    logins = [id_ for id_, provider in provider_of.items() if provider == all_of]
     if all_of is not None and not logins:
-        providers = sorted({each.applier for each in secrets.values() if each.applier is not None})
+        providers = sorted({each for each in provider_of.values() if each})
         message = f"`{all_of}` provides no login that can be rotated{did_you_mean(all_of, providers)}"
         raise not_found_error(message, refused)
     chosen = list(dict.fromkeys((*names, *(sorted(logins) if all_of is not None else ()))))

@@ -54,6 +54,23 @@ def test_rotate_increments_generation(rotated: RotationMesh) -> None:
     assert rotation_file_text(rotated.world) == f"{DATABASE}: 3\n"
 
 
+def test_all_of_covers_a_provider_without_an_adapter(rotated: RotationMesh) -> None:
+    for path, text in {
+        "contracts/token.yaml": "contract: token\nfields: {key: {type: string, secret: true}}\n"
+        "credential: {secret: key, by: vault, rotation: in-place, check: none}\n",
+        "modules/gate/module.yaml": "module: gate\nprovides: {token: {serves: {}}}\n",
+        "modules/wiki/module.yaml": "module: wiki\nrequires: {sso: {module: token}}\n",
+        "assignments/athens/gate.yaml": "{}",
+        "assignments/athens/wiki.yaml": "{}",
+    }.items():
+        (rotated.world.mesh / path).parent.mkdir(exist_ok=True)
+        (rotated.world.mesh / path).write_text(text)
+    result = run(rotated.world, "rotate", "--all-of", "gate@athens")
+    assert [each.stem for each in rotated.world.mesh.glob("rotations.d/*")] == ["wiki@athens.sso"], (
+        result.output
+    )
+
+
 @pytest.mark.rule("D3")
 def test_abandon_lasts_until_next_rotation(rotated: RotationMesh) -> None:
     run(rotated.world, "rotate", DATABASE)
