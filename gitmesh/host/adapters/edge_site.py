@@ -82,10 +82,9 @@ def _access_steps(backend: Backend, consumer: Consumer) -> Iterator[Json]:
     asks = consumer.asks
     if redirected := served_names(consumer, "redirects"):
         own = [each for each in served_names(consumer, "name", "aliases") if "*" not in each]
-        location = {"Location": [f"https://{own[0]}{{http.request.uri}}"]}
         yield {
             "match": [{"host": redirected, "not": [{"host": own}]}],
-            "handle": [{"handler": "static_response", "status_code": 308, "headers": location}],
+            "handle": [_redirect(308, f"https://{own[0]}")],
         }
     server = _sign_in_address(backend, consumer) if asks.get("sign-in") else None
     if server:
@@ -102,6 +101,17 @@ def _access_steps(backend: Backend, consumer: Consumer) -> Iterator[Json]:
     if server:
         public = [asks.get("path", "") + each for each in asks.get("public-paths", ())]
         yield edge_sign_in.check_route(server, asks.get("groups", ()), public)
+    if asks.get("strip-path") and (path := asks.get("path")):
+        # Without the slash, relative links would leave the path. API clients may not follow redirects.
+        yield {
+            "match": [{"path": [path], "method": ["GET"], "header": {"Accept": ["text/html*"]}}],
+            "handle": [{"handler": "rewrite", "uri": f"{path}/"}, _redirect(307)],
+        }
+
+
+def _redirect(status: int, origin: str = "") -> Json:
+    location = {"Location": [f"{origin}{{http.request.uri}}"]}
+    return {"handler": "static_response", "status_code": status, "headers": location}
 
 
 def _sign_in_address(backend: Backend, consumer: Consumer) -> str:

@@ -190,6 +190,14 @@ def test_longest_path_wins(edge: Edge) -> None:
         assert (seen["by"], seen["path"]) == expected
 
 
+def test_browsers_get_a_trailing_slash_after_a_stripped_path(edge: Edge) -> None:
+    edge.publish(edge.route("app", path="/wiki", strip_path=True))
+    browser = {"Accept": "text/html,*/*"}
+    status, _, headers = edge.visit("app", "/wiki?a=1", browser)
+    assert (status, headers["Location"]) == (307, "/wiki/?a=1")
+    assert edge.visit("app", "/wiki/", browser)[1]["path"] == "/"
+
+
 def test_own_certificate_serves_a_wildcard_until_its_route_is_removed(edge: Edge) -> None:
     file = edge.bench.server.folder / "own.pem"
     file.write_bytes(self_signed("own.example.org", "*.own.example.org"))
