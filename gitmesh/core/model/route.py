@@ -13,6 +13,8 @@ OPTIONS = frozenset((
     "aliases", "redirects", "path", "strip-path", "paths", "certificate", "sign-in", "groups", "public-paths",
     "private-paths", "allow",
 ))  # fmt: skip
+PODMAN_POOL = "10.89.0.0/16"
+"""The addresses from which the edge sees the containers of its own node connect."""
 FORWARD_AUTH = "forward-auth"
 SIGN_IN_SERVER = "sign-in-server"
 """The ask that the controller adds for the edge: the provider of `forward-auth` (`by`) and its `address`."""

@@ -22,7 +22,7 @@ from gitmesh.core.resolve.facts import check_facts
 from gitmesh.core.resolve.field_checks import check_readable
 from gitmesh.core.resolve.fixed_secrets import check_fixed_secrets
 from gitmesh.core.resolve.grants import check_addresses, check_grants
-from gitmesh.core.resolve.issuers import check_issuers
+from gitmesh.core.resolve.issuers import check_issuer_access, check_issuers
 from gitmesh.core.resolve.mass_removal import check_drops
 from gitmesh.core.resolve.move_checks import check_moves, check_returns
 from gitmesh.core.resolve.newer_keys import check_newer_keys
@@ -219,6 +219,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     # Prerequisites for starting.
     check_cycles,
     check_issuers,
+    check_issuer_access,
     check_handed,
     check_secret_requests,
     # Loss of running services or data.

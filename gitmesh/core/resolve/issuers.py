@@ -6,15 +6,19 @@ Applications must call the provider at its public URL, because tokens name that 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from ipaddress import ip_network
 
 from gitmesh.core.definition.checker import value_fix
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.route import PODMAN_POOL
 from gitmesh.core.resolve.bindings import Binding
-from gitmesh.core.resolve.fields import FieldReader
+from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+from gitmesh.core.resolve.routes import ask_location, route_options
 
 
 def issuer_hosts(reader: FieldReader, bindings: Iterable[Binding]) -> dict[str, str]:
@@ -47,6 +51,29 @@ def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
             related=(RelatedPlace(provider.at.child("values", f"{web}.name"), "a local name"),),
             answers=(rename, opt_out) if sso.optional else (rename,),
         )
+
+
+def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse an issuer's allow-list if it excludes the applications that must call the issuer."""
+    denied: dict[tuple[str, str], set[str]] = {}
+    for client, route, _ in _issuer_routes(draft.reader, draft.bindings.values()):
+        node = client.consumer.node
+        source = PODMAN_POOL if node == node_of(route.by) else draft.mesh.nodes[node].address
+        with suppress(UnreadableFieldError, ValueError):  # a node's address may be a host name
+            allowed = route_options(draft.reader, route).get("allow")
+            if allowed and not any(_contains(each, source) for each in allowed):
+                denied.setdefault((route.consumer.id, route.requirement.name), set()).add(source)
+    for (id_, web), sources in denied.items():
+        route = draft.bindings[id_, web]
+        extended = ",".join([*draft.reader.ask(route, "allow"), *sorted(sources)])
+        fix = Fix("admit the applications too", f"gitmesh set {id_} {web}.allow {extended}")
+        message = f"sign-on would fail for the applications that connect from {', '.join(sorted(sources))}"
+        at = ask_location(route, "allow")
+        yield Refusal(Code.ROUTE_BAD, f"{id_}.{web}.allow", message, at, answers=(fix,))
+
+
+def _contains(outer: str, inner: str) -> bool:
+    return all(ip_network(inner)[end] in ip_network(outer) for end in (0, -1))
 
 
 def _issuer_routes(

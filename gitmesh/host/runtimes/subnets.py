@@ -12,11 +12,12 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
+from gitmesh.core.model.route import PODMAN_POOL
 from gitmesh.host.node.programs import ContainerError, podman, run
 from gitmesh.host.node.routes import ROUTES, routed_networks
 from gitmesh.host.runtimes.stable_address import forget_addresses_command
 
-_PODMAN_POOL = IPv4Network("10.89.0.0/16")
+_PODMAN_POOL = IPv4Network(PODMAN_POOL)
 _SPARE_POOLS = tuple(map(IPv4Network, ("10.90.0.0/15", "10.92.0.0/14", "172.28.0.0/14", "192.168.192.0/18")))
 
 
