@@ -70,7 +70,7 @@ def _install(site: Site) -> None:
     site.sh(f"""
         mkdir -p modules/board ~/.pki/nssdb
         printf %s {shlex.quote(module)} > modules/board/module.yaml
-        gitmesh add board --yes --node {NODE} --set web.sign-in=true --set 'web.groups=["group:family"]'
+        gitmesh add board --yes --node {NODE} --set web.sign-in=true --set web.groups=family
         gitmesh sync
         certutil -d sql:$HOME/.pki/nssdb -A -t C,, -n caddy -i ~/authority.crt
     """)

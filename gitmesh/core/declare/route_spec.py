@@ -28,6 +28,9 @@ def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:
     if "sign-in" in options:
         key = client.consumer.id, sign_in_requirement(client.requirement).name
         options[SIGN_IN_SERVER] = {"by": reader.bindings[key].by, "address": reader.field(*key, "address")}
+        has_prefix = "group-prefix" in reader.bindings[key].contract.fields
+        if "groups" in options and has_prefix and (prefix := reader.field(*key, "group-prefix")):
+            options["groups"] = [prefix + each.lower().removeprefix(prefix) for each in options["groups"]]
     if "certificate" in options:
         options["certificate"] = _certificate_path(client)
     return asks | options

@@ -12,6 +12,7 @@ from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import is_downgrade, major_of, repository
 from gitmesh.core.model.mesh import Container, Mesh, Module, Schema
+from gitmesh.core.model.route import has_options
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.resolver import Resolution
 
@@ -125,8 +126,11 @@ def _safe_operator_values(resolution: Resolution, id_: str) -> Iterator[tuple[st
     module = resolution.mesh.modules[resolution.mesh.assignments[id_].module]
     for key, schema in value_schemas(resolution.mesh, module).items():
         name, _, ask = key.partition(".")
-        if (id_, name) in resolution.bindings and _may_be_shown(key, schema):
-            yield key, as_text(resolution.reader.field(id_, name, ask or "value"))
+        if (binding := resolution.bindings.get((id_, name))) is None:
+            continue
+        # A route's lists hold only names, paths and addresses, and they decide who has access.
+        if _may_be_shown(key, schema) or (has_options(binding.contract) and schema.get("type") == "array"):
+            yield key, as_text(resolution.reader.field(id_, name, ask or "value")) or "(not set)"
 
 
 def _may_be_shown(key: str, schema: Schema) -> bool:

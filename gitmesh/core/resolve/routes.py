@@ -77,11 +77,17 @@ def _option_problems(
 ) -> Iterator[tuple[Code, str, str, Fix]]:
     mesh, name = draft.mesh, route.requirement.name
     set_command = f"gitmesh set {route.consumer.id} {name}"
-    provisioner = mesh.modules[mesh.assignments[route.by].module].provides["route"].provisioner
+    edge = mesh.modules[mesh.assignments[route.by].module]
+    provisioner = edge.provides["route"].provisioner
     if provisioner is None or provisioner.adapter != "edge":
         ask = next(iter(options))
         fix = Fix("use a provider with the adapter `edge`, such as caddy")
         yield Code.ROUTE_BAD, ask, f"{route.by} cannot apply `{ask}`", fix
+    elif (api := edge.requires.get(provisioner.at or "")) and api.contract == "port":
+        for ask in [each for each in ("sign-in", "allow", "certificate") if each in options][:1]:
+            fix = Fix("move the admin API to a socket", f"gitmesh catalogue update {edge.name}")
+            message = f"`{ask}` is unsafe, because containers can reconfigure {route.by} at its admin port"
+            yield Code.ROUTE_BAD, ask, message, fix
     if "sign-in" in options and FORWARD_AUTH not in mesh.contracts and not mesh.broken:
         yield Code.NO_PROVIDER, "sign-in", f"no assignment provides `{FORWARD_AUTH}`", ADD_SIGN_ON
     server = draft.bindings.get((route.consumer.id, sign_in_requirement(route.requirement).name))

@@ -136,4 +136,5 @@ provides:
       scopes: openid profile email groups read:misc
       client-id: 'gitmesh-app-${consumer:as}'
   forward-auth:
-    serves: {address: '${auth:address}'}
+    # Gitea names a team ORGANISATION:TEAM.
+    serves: {address: '${auth:address}', group-prefix: 'group:'}

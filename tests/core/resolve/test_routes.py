@@ -12,6 +12,7 @@ from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_no
 from gitmesh.core.model.declaration import ConsumerSpec, GuardSpec
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.plan.review import changed_values
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.template import TEMPLATE
@@ -116,6 +117,34 @@ def test_sign_in_is_refused_unless_it_can_be_enforced() -> None:
         ({caddy: base()[caddy].partition("    provisioner:")[0]}, Code.ROUTE_BAD),
     ):
         assert codes(resolved({"sign-in": True}, files)) == [code]
+
+
+def test_access_control_is_refused_if_the_admin_api_is_on_a_port() -> None:
+    caddy = "modules/caddy/module.yaml"
+    files = {caddy: base()[caddy].replace("at: config", "at: metrics")}
+    for options in ({"sign-in": True}, {"allow": ["192.0.2.7"]}):
+        (refusal,) = resolved(options, files).refusals
+        assert (refusal.code, refusal.answers[0].command) == (
+            Code.ROUTE_BAD,
+            "gitmesh catalogue update caddy",
+        )
+    assert not resolved({"aliases": ["b.example.org"]}, files).refusals
+
+
+def test_groups_are_declared_as_the_sign_in_server_names_them() -> None:
+    options = {"sign-in": True, "groups": ["Family", "group:staff"]}
+    assert at_edge(resolved(options)).asks["groups"] == options["groups"]
+    files = {"modules/gate/module.yaml": GATE.replace("{address:", "{group-prefix: 'group:', address:")}
+    assert at_edge(resolved(options, files)).asks["groups"] == ["group:family", "group:staff"]
+
+
+def test_plan_shows_changed_access_lists() -> None:
+    old = resolved({"sign-in": True, "groups": ["staff"]})
+    new = resolved({"sign-in": True, "public-paths": ["/api"]})
+    assert [(each.subject, each.old, each.new) for each in changed_values(old, new, ["app@athens"])] == [
+        ("app@athens.web.groups", '["staff"]', "[]"),
+        ("app@athens.web.public-paths", "[]", '["/api"]'),
+    ]
 
 
 def test_sign_in_server_changes_only_with_a_pin() -> None:
