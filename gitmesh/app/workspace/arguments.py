@@ -246,7 +246,7 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
         raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
     hint = did_you_mean(key, list(settable)) or f"; available: {_quote_names(settable) or 'none'}"
     if key.partition(".")[2] in OPTIONS and not has_options(mesh.contracts.get("route")):
-        hint += "\nroute options need the current contracts/route.yaml: see docs/how-to/routes.md"
+        hint += "\nroute options need the current contracts/route.yaml; run: gitmesh catalogue update caddy"
     elif re.match("[A-Z_]", key) and key.lower() not in settable:
         hint += f"\nto set an environment variable, use the key env.{key.partition('=')[0]}"
     elif {"env", "limits", *LIMITS}.intersection(key.split(".")):
