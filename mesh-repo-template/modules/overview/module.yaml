@@ -31,5 +31,6 @@ containers:
 jobs:
   # This runs on the host, so that the node's git key stays out of the web server's container.
   build:
-    at: every 1m
+    # Every minute. With `every 1m`, each reload of systemd would postpone the first build.
+    at: '*-*-* *:*:00'
     host: [gitmesh, overview, --as-node, '${site:location}/pages']
