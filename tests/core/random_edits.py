@@ -81,6 +81,9 @@ def initial_mesh(random: Random) -> Documents:
         for path in ("contracts/route.yaml", "contracts/forward-auth.yaml")
     }
     found |= {"modules/gate/module.yaml": GATE, "assignments/n1/gate.yaml": {"place": {}}}
+    # Sign-in needs an edge whose admin API is on a socket.
+    edge = base["modules/edge/module.yaml"].replace(b"[https, api]", b"[https]\n    mounts: {/config: api}")
+    found["modules/edge/module.yaml"] = edge.replace(b"port, listens: 2019, reach: local", b"directory")
     found["assignments/n5/app.yaml"]["values"]["web.sign-in"] = True
     found["nodes/n4.yaml"]["labels"] = ["canary", "big"]
     return found | {"assignments/n9/mail.yaml": {"uses": []}, "rotations.yaml": {}}
