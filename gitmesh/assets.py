@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 _PACKAGE = Path(__file__).resolve().parent
-ASSETS = ("schemas", "mesh-repo-template", "hooks")
+ASSETS = ("schemas", "mesh-repo-template", "catalogue", "hooks")
 
 
 def asset(name: str) -> Path:

@@ -183,7 +183,7 @@ def test_vaultwarden_clears_only_mail_settings_from_the_mesh(
 
 
 def test_template_has_no_keys_symlinks_or_executables() -> None:
-    for path in (PROJECT / "mesh-repo-template").rglob("*"):
+    for path in (*PROJECT.glob("mesh-repo-template/**/*"), *PROJECT.glob("catalogue/**/*")):
         assert not path.is_symlink()
         assert path.is_dir() or not path.stat().st_mode & 0o111, (
             f"{path.name}: a tree with a run bit is refused"

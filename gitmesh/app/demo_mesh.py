@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -12,7 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.workspace.shipped import copy_example_mesh
+from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.git.transport import FORMATS, environment
 from gitmesh.repo.yaml.edit import put
@@ -44,7 +45,7 @@ class DemoMesh(Struct):
 
     def create(self) -> None:
         """Create the mesh repository from the template, with three deliberate omissions."""
-        copy_example_mesh(self.mesh)
+        shutil.copytree(asset("mesh-repo-template"), self.mesh)
         _git(self.folder, "init", "-q", "--bare", "-b", "main", "origin.git")
         self._set_yaml("mesh.yaml", ["origin"], self.origin)
         self._set_yaml("mesh.yaml", ["mailbox"], self.origin)

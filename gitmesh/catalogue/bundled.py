@@ -36,10 +36,13 @@ def release_files(release: str = __version__) -> Mapping[str, bytes]:
     if release != __version__:
         with ZipFile(_ARCHIVES / f"{release}.zip") as archive:
             return {path: archive.read(path) for path in archive.namelist() if not path.endswith("/")}
-    template = asset("mesh-repo-template")
-    found = sorted((*template.glob("modules/**/*"), *template.glob("contracts/*")))
-    found = [each for each in found if each.suffix != ".pyc"]  # pip compiles the scripts of modules
-    return {each.relative_to(template).as_posix(): each.read_bytes() for each in found if each.is_file()}
+    # Modules without image digests are kept outside the template, so that a copy of it is a valid mesh.
+    return {
+        each.relative_to(folder).as_posix(): each.read_bytes()
+        for folder in map(asset, ("catalogue", "mesh-repo-template"))
+        for each in sorted((*folder.glob("modules/**/*"), *folder.glob("contracts/*")))
+        if each.is_file() and each.suffix != ".pyc"  # pip compiles the scripts of modules
+    }
 
 
 def module_path(name: str) -> str:

@@ -220,7 +220,7 @@ def as_summary(plan: MeshPlan) -> str:
             if step.verb in _SUMMARY_TEMPLATES
             else _describe_step(step)
             for step in each.steps
-            if step.verb not in (Verb.WAIT, Verb.CHANGE_ORDER)
+            if step.verb not in (Verb.WAIT, Verb.CHANGE_ORDER, Verb.LEARN_HOST)
             if each.change != "new" or step.verb not in _ROUTINE_VERBS
         )
         lines += [f"{each.assignment}: {each.change}", *(f"  {line}" for line in details)]

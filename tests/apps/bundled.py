@@ -19,6 +19,7 @@ from tests.apps.image import AppImage, load_images
 from tests.real import PROJECT
 
 MODULES = PROJECT / "mesh-repo-template/modules"
+"""The template's modules, which take precedence over those in `catalogue/`."""
 # Read at import, because tests run without `GITMESH_*` variables and with an empty HOME.
 UPSTREAM = os.environ.get("GITMESH_APPS_UPSTREAM") == "1"
 _ENVIRONMENT = dict(os.environ)
@@ -50,9 +51,13 @@ def split_reference(reference: str) -> tuple[str, str]:
     return repository, tag
 
 
+def module_folder(module: str) -> Path:
+    return MODULES / module if (MODULES / module).exists() else PROJECT / "catalogue/modules" / module
+
+
 @cache
 def read_module(module: str) -> dict[str, Any]:
-    return ryaml.loads((MODULES / module / "module.yaml").read_text())
+    return ryaml.loads((module_folder(module) / "module.yaml").read_text())
 
 
 def select_images(module: str, upstream: bool = UPSTREAM) -> dict[str, AppImage | UpstreamImage]:

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.apps.bundled import MODULES, load_scenario, read_module, select_images
+from tests.apps.bundled import MODULES, load_scenario, module_folder, read_module, select_images
 from tests.lab.enclosure import ENVIRONMENT, Enclosure, run_on_host
 from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
@@ -109,7 +109,7 @@ class Site:
     def _replace_images(self, module: str) -> None:
         """Point the machine's copy of the bundled module at images in the lab's registry."""
         file = (
-            shutil.copytree(MODULES / module, self.home / "modules" / module, dirs_exist_ok=True)
+            shutil.copytree(module_folder(module), self.home / "modules" / module, dirs_exist_ok=True)
             / "module.yaml"
         )
         for reference, image in select_images(module).items():
@@ -121,7 +121,7 @@ class Site:
 
 def _list_spreads(module: str) -> list[str]:
     """Return the modules that `gitmesh add MODULE` also runs on every node."""
-    return [each.stem for each in (MODULES / module).glob("spreads/*.yaml")]
+    return [each.stem for each in module_folder(module).glob("spreads/*.yaml")]
 
 
 @contextmanager

@@ -20,7 +20,7 @@ from tests.lab.enclosure import CommandResult, Enclosure, child_pids, enclosure
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-MODULE = PROJECT / "mesh-repo-template/modules/postfix"
+MODULE = PROJECT / "catalogue/modules/postfix"
 SERVER, RELAY = "smtp.example.org", "athens.hellas.internal"
 MESSAGE = 'From: "Ada L." <ada@example.net>\nReply-To: ada@example.net\nSubject: Hello\n\nText\n'
 LOGIN_DENIED = 67

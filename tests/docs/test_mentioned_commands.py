@@ -24,6 +24,7 @@ TEXTS = [
     *DOCS,
     "tests/cases/refused/*/expected.txt",
     "mesh-repo-template/**/*.yaml",
+    "catalogue/**/*.yaml",
     "mesh-repo-template/.gitignore",
 ]
 QUOTED = re.compile(r"`(gitmesh [^`\n]+)`")

@@ -32,7 +32,7 @@ INTERNAL_PORTS = [f"{each}.port{kind}" for each in ("master", "volume", "filer")
 def seaweedfs_in(folder: Path) -> Server:
     program, port = Path(CURRENT_WEED or WEED), free_port()
     require(program.exists(), "SeaweedFS is not installed")
-    script = (PROJECT / "mesh-repo-template/modules/seaweedfs/start.sh").read_text()
+    script = (PROJECT / "catalogue/modules/seaweedfs/start.sh").read_text()
     (folder / "start").write_text(script if CURRENT_WEED else script.replace("-s3.port.lance=0", ""))
     command = (
         *("/bin/sh", "start", f"-dir={folder}", f"-filer.localSocket={folder}/{ADMIN_SOCKET}"),

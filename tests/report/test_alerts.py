@@ -70,9 +70,7 @@ def test_an_hour_later_just_the_right_alert_fires(tmp_path: Path, pulled, code, 
     given = [{"series": name, "values": " ".join(values)} for name, values in series.items()]
     case = {"interval": "1m", "input_series": given, "promql_expr_test": asked}
     (tmp_path / "test.yml").write_text(
-        json.dumps(
-            {"rule_files": [f"{PROJECT}/mesh-repo-template/modules/prometheus/alerts.yml"], "tests": [case]}
-        )
+        json.dumps({"rule_files": [f"{PROJECT}/catalogue/modules/prometheus/alerts.yml"], "tests": [case]})
     )
     done = subprocess.run(
         ["promtool", "test", "rules", tmp_path / "test.yml"], capture_output=True, text=True

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import release_files
 from gitmesh.catalogue.listing import Entry, list_entries
 from gitmesh.repo.yaml.document import read
 from tools.reference.markdown import heading_link, table
@@ -54,7 +54,7 @@ def _grade_row(entry: Entry) -> list[str]:
 
 def _details(entry: Entry) -> Mapping[str, Sequence[str]]:
     path = f"modules/{entry.name}/module.yaml"
-    module: Any = read(path, (asset("mesh-repo-template") / path).read_bytes())[0]
+    module: Any = read(path, release_files()[path])[0]
     parts = [*module.get("containers", {}).values(), *module.get("jobs", {}).values()]
     requires = module.get("requires", {})
     contracts = [each for each in requires.values() if each.get("module") not in (None, "secret")]

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from gitmesh.assets import asset
+from gitmesh.app.workspace.shipped import shipped_modules
+from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH
 from gitmesh.core.model import health, heartbeat, identity, wireguard
 from gitmesh.core.model.mesh import Node
@@ -71,8 +72,8 @@ def blocks() -> Iterator[str]:
 
 
 def _module_ports() -> Iterator[tuple[str, ...]]:
-    for path in sorted(asset("mesh-repo-template").glob("modules/*/module.yaml")):
-        module, _ = read(path.name, path.read_bytes())
+    for path in map(module_path, shipped_modules()):
+        module, _ = read(path, release_files()[path])
         for name, port in module.get("requires", {}).items():
             if port.get("host") == "port":
                 number = str(port.get("number", "allocated"))

@@ -11,7 +11,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import files_of, release_files
 from gitmesh.catalogue.lint import LintResult, lint
 from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD
 from gitmesh.core.model.refusal import Code, sort_refusals
@@ -47,7 +47,4 @@ def _original_files(folder: str, files: Mapping[str, bytes]) -> Iterator[tuple[s
                 blob = files.get(f"{folder}/{name}", b"")
                 yield f"{folder}/{name}", blob if sha256(blob).hexdigest() == digest else b""
         case _:
-            template = asset("mesh-repo-template")
-            for file in (template / folder).rglob("*"):
-                if file.is_file():
-                    yield file.relative_to(template).as_posix(), file.read_bytes()
+            yield from files_of(release_files(), f"{folder}/module.yaml").items()

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterable
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gitmesh import __version__
 from gitmesh.app.errors import RefusedError
-from gitmesh.assets import asset
-from gitmesh.catalogue.bundled import contracts_of, files_of, module_path, release_files, stamped
+from gitmesh.catalogue.bundled import contracts_of, definitions, files_of, module_path, release_files, stamped
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read, raise_release_fix
 
 if TYPE_CHECKING:
@@ -25,16 +22,8 @@ STARTER_MODULES = (
 """The modules that scripts expect after `gitmesh init`. Their images have digests, so they work offline."""
 
 
-def copy_example_mesh(target: Path) -> None:
-    """Copy the template with only the starter modules, which makes it a valid mesh."""
-    template = asset("mesh-repo-template")
-    shutil.copytree(template, target, ignore=shutil.ignore_patterns("modules"))
-    for name in STARTER_MODULES:
-        shutil.copytree(template / "modules" / name, target / "modules" / name)
-
-
 def shipped_modules() -> list[str]:
-    return sorted(each.name for each in (asset("mesh-repo-template") / "modules").iterdir())
+    return sorted(name for main, name in definitions(release_files()).items() if main == module_path(name))
 
 
 def has_current_formats(mesh: Mesh) -> bool:

@@ -62,12 +62,13 @@ ON_ATHENS = ("--node", "athens", "--yes")
 @pytest.fixture(autouse=True)
 def bundle(tmp_path, monkeypatch):
     """Bundle two more modules, which have no grades."""
-    template = shutil.copytree(asset("mesh-repo-template"), tmp_path / "template")
+    copy = shutil.copytree(asset("catalogue"), tmp_path / "catalogue")
     for name, text in (("blog", BLOG), ("monitor", MONITOR)):
-        (template / "modules" / name).mkdir()
-        (template / "modules" / name / "module.yaml").write_text(text)
-    for module in ("catalogue.bundled", "app.workspace.shipped"):
-        monkeypatch.setattr(f"gitmesh.{module}.asset", lambda _: template)
+        (copy / "modules" / name).mkdir()
+        (copy / "modules" / name / "module.yaml").write_text(text)
+    monkeypatch.setattr(
+        "gitmesh.catalogue.bundled.asset", lambda name: copy if name == "catalogue" else asset(name)
+    )
     release_files.cache_clear()
     yield
     release_files.cache_clear()
