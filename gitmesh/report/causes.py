@@ -344,7 +344,7 @@ class _CauseGraph:
             )
 
 
-def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) -> Cause:
+def _build_cause(root: Condition, follow: Sequence[Condition], serves: Sequence[Use]) -> Cause:
     """Return a cause with only its observed effects, because a silent node's services may still run."""
     conditions = (root, *follow)
     down = {each.subject for each in conditions if each.reason is Reason.BACKEND_DOWN}
@@ -373,6 +373,9 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[
     effects += [
         f"{join_with_and(waiting)} {'is' if len(set(waiting)) == 1 else 'are'} waiting for it"
     ] * bool(waiting)
+    protected = [use.consumer for use in serves if use.sign_in and use not in broken_uses]
+    if protected and root.reason is Reason.ASSIGNMENT_PAUSED:  # its containers may still be running
+        effects.append(f"visitors of {join_with_and(protected)} are denied if it is stopped")
     effects += ["main is not deployed"] * any(each.reason is Reason.AWAITS_DEPLOY for each in follow)
     blocked = find_assignments(root.message) if root.reason is Reason.FIREWALL_DROPS else []
     blocked = [each for each in blocked if subject_node(each) == root.subject]

@@ -77,6 +77,14 @@ def test_failed_sign_in_server_affects_only_protected_routes() -> None:
     assert (cause.condition.subject, cause.affects) == ("sso@delphi", APPS[:1])
 
 
+def test_paused_sign_in_server_names_the_protected_routes() -> None:
+    uses = [*USES, Use(APPS[0], "web-sign-in", "sso@delphi", sign_in=True)]
+    paused = Condition("sso@delphi", Reason.ASSIGNMENT_PAUSED, "is paused", Severity.PAUSED)
+    nodes = NODES | {"delphi": (EDGE, VAULT, "sso@delphi")}
+    (cause,) = build_overview(nodes, uses=uses, delphi=[paused]).causes
+    assert [each for each in APPS if each in describe_cause(cause)] == [APPS[0]]
+
+
 def test_healthy_status_has_three_lines() -> None:
     assert render(build_overview()) == (
         "hellas: all services are healthy\n\n"
