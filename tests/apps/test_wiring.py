@@ -122,9 +122,10 @@ def test_rotation_replaces_all_three_secrets(site: Site, gitea: Gitea) -> None:
     assert "InvalidAccessKeyId" in read_from_bucket(site, old, attachment)
     token = {"Authorization": f"Bearer {old['metrics']['token']}"}
     assert App(site, "gitea").browser().get("/metrics", headers=token).status_code == 401
-    login = "curl -s -X NOOP -u {user}:{passwd} smtps://{smtp_addr} --capath /etc/ssl/certs; echo $?"
-    command = shlex.quote(login.format_map(old["mailer"]))
-    assert site.sh(f"gitmesh exec gitea -- sh -c {command}").strip() == "67"  # login denied
+    login = "curl -s -X NOOP -u {user}:{passwd} smtps://{smtp_addr} --cacert /etc/ssl/certs/2162829d.0"
+    for settings, status in ((gitea.settings(), "0"), (old, "67")):  # curl's code for a denied login
+        command = shlex.quote(f"{login.format_map(settings['mailer'])} > /dev/null; echo $?")
+        assert site.sh(f"gitmesh exec gitea -- sh -c {command}").strip() == status
 
 
 def test_restore_brings_back_an_attachment(site: Site, gitea: Gitea) -> None:
