@@ -65,9 +65,9 @@ class Site:
         self.authority = self.home / "authority.crt"
         self.enclosure = Enclosure(int((folder / "enclosure").read_text()))
 
-    def sh(self, script: str, check: bool = True) -> str:
+    def sh(self, script: str, check: bool = True, given: str = "") -> str:
         """Run a script as root in the mesh repository, and return its output."""
-        return run_on_host([str(self.folder / "sh"), script], check=check, within=1500).said
+        return run_on_host([str(self.folder / "sh"), script], given=given, check=check, within=1500).said
 
     def has(self, module: str) -> bool:
         return (self.home / f"hellas/assignments/{NODE}/{module}.yaml").exists()
@@ -80,6 +80,8 @@ class Site:
         for provider in getattr(scenario, "PROVIDERS", usual):
             if not self.has(provider):
                 self.add(provider)
+        if (self.home / f"hellas/spreads/{module}.yaml").exists():
+            return  # it came with its provider
         if not self.has(module):
             for each in (module, *_list_spreads(module)):
                 self._replace_images(each)

@@ -1,7 +1,5 @@
 """Postfix signs in to a Mailpit that runs beside the registry."""
 
-import shlex
-
 from tests.apps.app import App
 from tests.apps.mailpit import PASSWORD, USER, Mailpit
 from tests.apps.site import DOMAIN, NODE, Site
@@ -17,7 +15,7 @@ def mail_account(site: Site) -> Mailpit:
 
 
 def supply_secret(site: Site, name: str, value: str) -> None:
-    site.sh(f"printf %s {shlex.quote(value)} | gitmesh hand postfix@{NODE}.{name} --new --stdin")
+    site.sh(f"gitmesh hand postfix@{NODE}.{name} --new --stdin", given=value)
 
 
 def prepare(site: Site) -> None:

@@ -11,8 +11,11 @@ from tests.apps.wait import wait_until
 
 
 def call(site: Site, path: str) -> Any:
-    address = site.sh("podman port hellas.prometheus.prometheus 9090").strip()
-    return json.loads(site.sh(shlex.join(["curl", "-fsS", f"http://{address}/api/v1/{path}"])))["data"]
+    """Call the API, with retries because a backup stops the container briefly."""
+    locate = "address=$(podman port hellas.prometheus.prometheus 9090 2> /dev/null | grep .)"
+    request = f"curl -fs http://$address/api/v1/{shlex.quote(path)}"
+    script = f"for _ in {{1..120}}; do {locate} && {request} && exit; sleep 1; done; false"
+    return json.loads(site.sh(script))["data"]
 
 
 def query(site: Site, expression: str) -> list[Any]:
