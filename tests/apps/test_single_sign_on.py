@@ -176,6 +176,18 @@ def test_sessions_of_disabled_users_and_former_members_end(provider: App) -> Non
     assert is_admitted(member)
 
 
+def test_new_user_does_not_inherit_the_ids_of_a_user_lost_in_a_restore(site: Site, provider: App) -> None:
+    def create_and_read_ids(name: str) -> set[str]:
+        create_user(provider, name)
+        (user,) = query(provider, f"SELECT id FROM user WHERE name = '{name}'")
+        return {user, *query(provider, f"SELECT 'grant' || id FROM oauth2_grant WHERE user_id = {user}")}
+
+    site.sh("gitmesh backup run sso")
+    lost = create_and_read_ids("lost")
+    site.sh("gitmesh restore sso --yes")
+    assert lost.isdisjoint(create_and_read_ids("newcomer"))
+
+
 def test_sign_in_works_after_client_secrets_rotate(site: Site, provider: App) -> None:
     gitea = App(site, "gitea")
     restrict_gitea(site, "group:family")

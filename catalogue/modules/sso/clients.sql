@@ -2,6 +2,10 @@
 -- Clients that were created in Gitea have UUIDs as IDs, and are left unchanged.
 BEGIN;
 
+-- Applications identify users by ID, and tokens refer to grants by ID. Counting from the time in milliseconds
+-- keeps a restored or recreated database from giving a lost user's accounts to the next new user.
+UPDATE sqlite_sequence SET seq = max(seq, strftime('%s') * 1000) WHERE name IN ('user', 'oauth2_grant');
+
 CREATE TEMP TABLE declared AS
 SELECT client ->> 'id' AS id, client ->> 'hash' AS hash, client -> 'redirects' AS redirects
 FROM (SELECT CAST(data AS TEXT) AS client FROM fsdir('/opt/mesh/clients') WHERE name GLOB '*.json')

@@ -1,7 +1,7 @@
 module: sso
 about: Single sign-on with users, groups and second factors, for applications and protected routes.
 requires:
-  web:      {module: route, upstream: '${http:address}'}
+  web:      {module: route, upstream: '${http:address}', strip-path: true}
   # For password resets. Without mail, only administrators can change a user's address.
   smtp:     {module: smtp, optional: true, trusts-certificate: true}
   # The initial password of the user `admin`.
