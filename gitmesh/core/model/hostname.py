@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from collections.abc import Iterable
 
 _DOTS = str.maketrans({"\u3002": ".", "\uff0e": ".", "\uff61": "."})
 """The full stops that IDNA treats as equivalent."""
@@ -29,6 +30,11 @@ def canonical_hostname(name: str) -> str:
     if name.isascii():
         return name.lower().removesuffix(".")
     return ".".join(_encode_label(each) for each in _normalize_unicode(name).removesuffix(".").split("."))
+
+
+def covers_hostname(patterns: Iterable[str], name: str) -> bool:
+    """Return whether a certificate's names include the canonical `name`, exactly or through a wildcard."""
+    return any(each.lower() in (name, f"*.{name.partition('.')[2]}") for each in patterns)
 
 
 def has_invalid_character(name: str) -> bool:

@@ -13,12 +13,13 @@ import socket
 import ssl
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, TypeVar
 
 from cryptography import x509
 
+from gitmesh.core.model.hostname import covers_hostname
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.fsops import RootDir
@@ -39,6 +40,7 @@ from gitmesh.host.adapters.edge_routes import (
     STREAM_CLOSE_DELAY,
     Routes,
     https_port,
+    own_certificate_names,
     route_fingerprints,
     route_owners,
     with_routes,
@@ -68,8 +70,9 @@ class CaddyEdge:
         self._limit = limit
 
     def inventory(self, backend: Backend) -> Inventory:
-        """Return the identities that have a route."""
-        return Inventory(resources=route_owners(self._read_config(backend)[0]))
+        """Return the identities that have a route, with a remark for each certificate to renew."""
+        config, _ = self._read_config(backend)
+        return Inventory(resources=route_owners(config), remarks=(*self._expiry_remarks(backend, config),))
 
     def observe(self, backend: Backend) -> Mapping[str, str]:
         """Return a fingerprint of each identity's routes."""
@@ -173,9 +176,19 @@ class CaddyEdge:
     def _check_certificate(self, backend: Backend, port: int, consumer: Consumer) -> None:
         """Check through TLS handshakes that Caddy serves a current certificate for each of the names."""
         for name in served_names(consumer, "name", "aliases", "redirects"):
-            self._check_name(backend, backend.ports.get(port, port), name)
+            self._read_certificate(backend, port, name)
 
-    def _check_name(self, backend: Backend, port: int, name: str) -> None:
+    def _expiry_remarks(self, backend: Backend, config: Any) -> Iterator[str]:
+        for name in own_certificate_names(config):
+            with suppress(NotReadyError, RejectedError):  # `confirm` reports these
+                served = self._read_certificate(backend, https_port(config), name)
+                start, end = served.not_valid_before_utc, served.not_valid_after_utc
+                # Caddy renews automatic certificates earlier, with a third of their lifetime left.
+                if end - datetime.now(UTC) < min(timedelta(days=30), (end - start) / 4):
+                    yield f"the certificate of {name} expires on {end:%Y-%m-%d}; supply a renewed one"
+
+    def _read_certificate(self, backend: Backend, port: int, name: str) -> x509.Certificate:
+        port = backend.ports.get(port, port)
 
         def certificate() -> x509.Certificate:
             with (
@@ -199,6 +212,7 @@ class CaddyEdge:
         # A certificate file of an unmanaged catch-all site may be served instead.
         if not _covers_name(served, name):
             raise NotReadyError(f"the certificate of {name} (Caddy serves a certificate for another name)")
+        return served
 
 
 def _covers_name(certificate: x509.Certificate, name: str) -> bool:
@@ -207,7 +221,7 @@ def _covers_name(certificate: x509.Certificate, name: str) -> bool:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, ValueError):
         return False
-    return any(str(each.value).lower() in (name, f"*.{name.partition('.')[2]}") for each in names)
+    return covers_hostname((str(each.value) for each in names), name)
 
 
 def _retry(attempt: Callable[[], _T], retry_on: type[Exception]) -> _T:

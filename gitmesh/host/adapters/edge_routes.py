@@ -18,6 +18,7 @@ Routes = Mapping[str, Mapping[str, Json]]
 """Routes without IDs, by consumer identity."""
 
 _ID_PREFIX = "gitmesh-"
+_NOT_FOUND_GROUP = "gitmesh_not_found"
 OWN_SERVER = "gitmesh"
 """The server that is added if no server listens on all addresses."""
 STREAM_CLOSE_DELAY = "stream_close_delay"
@@ -28,10 +29,13 @@ CERTIFICATE = "gitmesh_certificate"
 
 def route_owners(config: Any) -> frozenset[str]:
     """Return the identities that have a managed route."""
-    found = (
-        _route_owner(each) for server in _servers(config).values() for each in server.get("routes") or ()
-    )
-    return frozenset(each for each in found if each)
+    return frozenset(filter(None, map(_route_owner, _all_routes(config))))
+
+
+def own_certificate_names(config: Any) -> list[str]:
+    """Return the host names of the routes that have a certificate file."""
+    routes = filter(_certificate_file, _all_routes(config))
+    return sorted({host for each in routes for host in each["match"][0]["host"]})
 
 
 def route_fingerprints(config: Any) -> dict[str, str]:
@@ -76,6 +80,10 @@ def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, r
         desired = {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}
         after = [*_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite)]
         after.sort(key=_path_length, reverse=True)  # Caddy uses the first match
+        # Caddy's default for a path without a route is an empty response with status 200.
+        if partial := {host for each in filter(_path_length, after) for host in each["match"][0]["host"]}:
+            handle = [{"handler": "static_response", "status_code": 404}]
+            after.append({"group": _NOT_FOUND_GROUP, "match": [{"host": sorted(partial)}], "handle": handle})
         if after != before:
             found["routes"] = after
     _load_certificates(config)
@@ -88,10 +96,13 @@ def _path_length(route: Mapping[str, Any]) -> int:
     return len((match[0].get("path") or [""])[0]) if match else 0
 
 
+def _certificate_file(route: Mapping[str, Any]) -> str:
+    return str((route.get("handle") or [{}])[0].get(CERTIFICATE, ""))
+
+
 def _load_certificates(config: Any) -> None:
     """Make `config` load exactly the certificate files that its routes name, besides unmanaged files."""
-    routes = (each for server in _servers(config).values() for each in server.get("routes") or ())
-    files = {file for each in routes if (file := (each.get("handle") or [{}])[0].get(CERTIFICATE))}
+    files = set(filter(None, map(_certificate_file, _all_routes(config))))
     before = _nested_object(config, "apps", "tls", "certificates").get("load_files") or []
     after = [each for each in before if each.get("tags") != [CERTIFICATE]]
     after += [{"certificate": each, "key": each, "tags": [CERTIFICATE]} for each in sorted(files)]
@@ -122,7 +133,7 @@ def _merge_routes(
             yield (
                 wanted if rewrite or each == wanted or without_delay(each) != without_delay(wanted) else each
             )
-        elif _route_owner(each) not in ours:
+        elif _route_owner(each) not in ours and each.get("group") != _NOT_FOUND_GROUP:
             yield each
 
 
@@ -157,6 +168,10 @@ def _is_loopback(host: str) -> bool:
 
 def _servers(config: Any) -> dict[str, Any]:
     return _nested_object(config, "apps", "http", "servers")
+
+
+def _all_routes(config: Any) -> Iterator[Any]:
+    return (each for server in _servers(config).values() for each in server.get("routes") or ())
 
 
 def _nested_object(config: Any, *path: str) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from gitmesh.core.model.mesh import Json
 _PREFIX = "/.gitmesh/sign-in"
 PAGES = f"{_PREFIX}/*"
 _URI = "{http.request.uri}"
+_NOT_A_MEMBER = "You are signed in, but none of your groups may open this site. Ask its administrator.\n"
 _IDENTITY = {"Remote-User": "Preferred-Username", "Remote-Email": "Email", "Remote-Groups": "Groups"}
 """The headers that a service receives, each with its source among the server's `X-Auth-Request-` headers."""
 _TRUSTED_BY_SERVICES = (
@@ -54,15 +55,15 @@ def check_route(server: str, groups: Sequence[str], public: Sequence[str]) -> Js
         # For a missing header, Caddy leaves the placeholder itself.
         "replace": {name: [{"search_regexp": r"^\x7bhttp\.reverse_proxy\..*"}] for name in _IDENTITY},
     }
-    admit = [
-        {"handler": "copy_response_headers", "include": ["Set-Cookie"]},
-        {"handler": "headers", "request": identity},
-    ]
+    keep_session = {"handler": "copy_response_headers", "include": ["Set-Cookie"]}
+    admit = [keep_session, {"handler": "headers", "request": identity}]
+    deny = [keep_session, {"handler": "static_response", "status_code": 403, "body": _NOT_A_MEMBER}]
     query = urlencode({"allowed_groups": ",".join(groups)}) if groups else ""
     check = _call(server, f"auth?{query}")
     check["handle_response"] = [
         {"match": {"status_code": [2]}, "routes": [{"handle": admit}]},
         {"match": {"status_code": [401]}, "routes": [{"handle": [_call(server, "start?")]}]},
+        {"match": {"status_code": [403]}, "routes": [{"handle": deny}]},
     ]
     if not public:
         return {"handle": [check]}

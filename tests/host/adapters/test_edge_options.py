@@ -90,7 +90,8 @@ class Edge:
             connection.sock = self.bench.connected(connection.host)
             connection.request("POST" if body else "GET", path, body, headers or {})
             with connection.getresponse() as response:
-                return response.status, json.loads(response.read() or "{}"), response.headers
+                text = response.read().decode()
+                return response.status, json.loads(text) if text.startswith("{") else text, response.headers
 
 
 @pytest.fixture(scope="module", params=[caddy_in, newer_caddy_in], ids=["debian", "newer"])
@@ -119,7 +120,8 @@ def test_sign_in_admits_only_members(edge: Edge) -> None:
     assert (status, seen["path"], seen["body"], seen["Remote-User"]) == (200, "/page?a=1", "form", "ada")
     assert seen["Remote-Email"] == ""
     assert headers.get_all("Set-Cookie") == ["new0=1", "new1=1", "own=1"]
-    assert edge.visit("other", "/?allowed_groups=staff", SESSION)[0] == 403
+    status, page, _ = edge.visit("other", "/?allowed_groups=staff", SESSION)
+    assert status == 403 and "groups" in page
 
 
 def test_services_receive_no_forged_identity_or_session(edge: Edge) -> None:
@@ -190,6 +192,16 @@ def test_longest_path_wins(edge: Edge) -> None:
         assert (seen["by"], seen["path"]) == expected
 
 
+def test_path_without_a_route_is_not_found(edge: Edge) -> None:
+    api = edge.route("api", name="app.example.org", path="/api")
+    edge.publish(api)
+    assert [edge.visit("app", each)[0] for each in ("/api", "/", "/apix")] == [200, 404, 404]
+    edge.publish(api, edge.route("app"))
+    assert edge.visit("app")[1]["by"] == "Echo"
+    edge.publish()
+    assert "app.example.org" not in json.dumps(admin_request(edge.bench, "GET", "/config/"))
+
+
 def test_browsers_get_a_trailing_slash_after_a_stripped_path(edge: Edge) -> None:
     edge.publish(edge.route("app", path="/wiki", strip_path=True))
     browser = {"Accept": "text/html,*/*"}
@@ -210,6 +222,16 @@ def test_own_certificate_serves_a_wildcard_until_its_route_is_removed(edge: Edge
     assert served == x509.load_pem_x509_certificate(file.read_bytes())
     edge.publish()
     assert str(file) not in json.dumps(admin_request(edge.bench, "GET", "/config/"))
+
+
+@pytest.mark.parametrize(("days", "remarks"), [(2, 1), (60, 0)])
+def test_own_certificate_is_reported_before_it_expires(edge: Edge, days: int, remarks: int) -> None:
+    file = edge.bench.server.folder / f"{days}.pem"
+    file.write_bytes(self_signed(f"days{days}.example.org", days=days))
+    file.chmod(0o644)
+    # The alias gets an automatic certificate that lasts only twelve hours.
+    edge.publish(edge.route(f"days{days}", aliases=["app.example.org"], certificate=str(file)))
+    assert len(CaddyEdge().inventory(edge.bench.backend).remarks) == remarks
 
 
 def test_open_route_is_removed_if_its_protection_cannot_be_applied(edge: Edge) -> None:
