@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from datetime import UTC, datetime
 
 from cryptography import x509
@@ -10,16 +11,19 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from gitmesh.app.errors import RefusedError
+from gitmesh.core.model.hostname import covers_hostname
 from gitmesh.core.model.route import certificate_requirement, has_options
+from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.routes import route_claims
 from gitmesh.trust.secret import Secret
 
 
 def check_certificate(resolution: Resolution, readers: Collection[str], value: Secret) -> list[str]:
     """Describe the certificate if a route reads `value` as one. Raises `RefusedError` if it is unusable."""
     routes = (each for each in resolution.bindings.values() if has_options(each.contract))
-    ids = {f"{each.consumer.id}.{certificate_requirement(each.requirement).name}" for each in routes}
-    if ids.isdisjoint(readers):
+    by_id = {f"{each.consumer.id}.{certificate_requirement(each.requirement).name}": each for each in routes}
+    if not (using := [by_id[each] for each in readers if each in by_id]):
         return []
     fix = "supply the certificate chain and its unencrypted key, as from `cat fullchain.pem privkey.pem`"
     try:
@@ -33,5 +37,14 @@ def check_certificate(resolution: Resolution, readers: Collection[str], value: S
     end = leaf.not_valid_after_utc
     if end < datetime.now(UTC):
         raise RefusedError(f"the certificate expired on {end:%Y-%m-%d}\nsupply a renewed certificate")
-    covered = ", ".join(names.get_values_for_type(x509.DNSName))
-    return [f"the certificate covers {covered}; supply a new one before {end:%Y-%m-%d}"]
+    covered = names.get_values_for_type(x509.DNSName)
+    summary = f"the certificate covers {', '.join(covered)}"
+    for route in using:
+        with suppress(UnreadableFieldError):
+            hosts = [host for _, host, _ in route_claims(resolution.reader, route)]
+            missing = [each for each in hosts if not covers_hostname(covered, each)]
+            # The remaining names get automatic certificates, but wildcards cannot.
+            if needed := [each for each in missing if missing == hosts or "*" in each]:
+                fix = "supply a certificate for that name, or change the route's names first"
+                raise RefusedError(f"{summary}, but {route.consumer.id} serves {needed[0]}\n{fix}")
+    return [f"{summary}; supply a new one before {end:%Y-%m-%d}"]

@@ -80,6 +80,8 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
     pin, assignment = f"gitmesh pin {consumer} {name} PROVIDER", mesh.assignments[consumer]
     if assignment.spread is not None:
         return f"{pin}  # or: git rm {assignment.at.file}"
+    if requirement is None and (route := name.removesuffix("-sign-in")) != name:
+        return f"{pin}  # or, to admit everyone: gitmesh set {consumer} {route}.sign-in false"
     if requirement is not None and requirement.optional and has_current_formats(mesh):
         return f"{pin}  # or: gitmesh assign {assignment.module} {assignment.node} --without {name}"
     return pin

@@ -22,10 +22,10 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
         click.echo(as_json.dump({**result, **(extra_json or {})}))
         return
     for path, action in saved.actions:
-        if action == "unchanged":
-            click.echo(f"{path} is already up to date; nothing was written")
-        else:
+        if action != "unchanged":
             click.echo(f"{'removed' if action == 'removed' else 'wrote'} {path}")
+        elif not saved.written:
+            click.echo(f"{path} is already up to date; nothing was written")
     if not saved.written:
         return
     for note in saved.notes:

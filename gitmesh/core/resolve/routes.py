@@ -96,6 +96,8 @@ def _option_problems(
         yield Code.ROUTE_BAD, "sign-in", "the sign-on provider cannot be behind its own sign-in", fix
     if "groups" in options and "sign-in" not in options:
         fix = Fix("require sign-in, or set `groups` to []", f"{set_command}.sign-in true")
+        if route.consumer.values.get(f"{name}.sign-in") is False:
+            fix = Fix("to open the route to everyone, also clear its groups", f"{set_command}.groups '[]'")
         yield Code.ROUTE_BAD, "groups", "the route admits everyone, because `groups` needs `sign-in`", fix
     for ask in () if "certificate" in options else ("aliases", "redirects"):
         for wildcard in [each for each in options.get(ask, ()) if each.startswith("*")][:1]:
