@@ -11,7 +11,7 @@ requires:
   http:     {host: port, listens: 8080}
 containers:
   miniflux:
-    image: docker.io/miniflux/miniflux:2.2.19@sha256:8e1ab958250c86b1ce7081cd5f875e60b11fd2833fcb9177f972e45dce18fade
+    image: docker.io/miniflux/miniflux:2.2.19@sha256:8810dfe7f4d9979f9dc1385607695c116f049daa586c635a9a1fb3c58936b074
     upgrade: {minor: automatic}
     user: '65534:65534'
     env:
