@@ -49,6 +49,7 @@ def sync_mesh(
                     # Status assumes that main is deployed if it cannot inspect it. Raise that error instead.
                     with fetch_origin_state(checkout.folder):
                         pass
+                checkout.fetched()  # later edits are checked against the record in the clone
                 return outcome, round_
             if round_.main_is(Reason.AWAITS_DEPLOY) and not status.controller:
                 on_waiting("no node runs the controller, so CI or a git hook must deploy main")

@@ -98,3 +98,9 @@ def test_polls_read_the_clone_once(mesh: World, monkeypatch: pytest.MonkeyPatch)
     mesh.commit_push()
     sync(mesh, "notes@athens", code=0)
     assert (opened.call_count, seen.call_count) == (1, 1)
+
+
+def test_clone_has_the_new_record_afterwards(mesh: World) -> None:
+    mesh.commit_push()
+    sync(mesh, "notes@athens", code=0)
+    assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
