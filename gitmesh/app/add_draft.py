@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -31,6 +32,7 @@ from gitmesh.app.workspace.assignment_draft import set_default_names
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, has_current_formats, shipped_modules
 from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
+from gitmesh.catalogue.listing import list_entries
 from gitmesh.core.model.mesh import Module, Node
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.model.route import with_sign_in
@@ -155,10 +157,11 @@ class Addition(Struct, frozen=True):
 
     def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
         """Add the secrets that the operator supplies, from an earlier `gitmesh hand` or a prompt."""
-        for name in _missing_secrets(base, id_):
-            if (path := f"handed/{name}.yaml") in self.tree.files:
+        for name in _supplied_secrets(base, id_):
+            path = f"handed/{name}.yaml"
+            if self.tree.files.get(path) not in (None, base.files.get(path)):
                 base = base.with_files({each: self.tree.files.get(each) for each in (path, RULES)})
-            elif self.prompter:
+            elif self.prompter and name not in base.mesh.handed:
                 base = base.with_files(
                     hand_secret(base, name, partial(self.listener.ask_secret, name)).changes
                 )
@@ -188,7 +191,11 @@ class Addition(Struct, frozen=True):
         if providers := providing_modules(self.tree.mesh, self.name):
             raise UsageError(f"`{self.name}` is a contract, not a module", f"gitmesh add {providers[0]}")
         known = sorted({*self.tree.mesh.modules, *shipped_modules()})
-        hint = did_you_mean(self.name, known)
+        word = self.name.lower()
+        related = [
+            f"`{each.name}`" for each in list_entries() if word in re.findall(r"\w+", each.about.lower())
+        ]
+        hint = f"; related modules: {', '.join(related)}" if related else did_you_mean(self.name, known)
         raise UsageError(
             f"unknown module `{self.name}`{hint}\navailable modules: {', '.join(known)}",
             "gitmesh import compose FILE  # for any other application",
@@ -287,8 +294,12 @@ def _unprovided(after: Checkout, id_: str) -> dict[str, str]:
 
 def _missing_secrets(after: Checkout, id_: str) -> list[str]:
     """Return the names of the assignment's secrets that the operator has yet to supply."""
+    return [name for name in _supplied_secrets(after, id_) if name not in after.mesh.handed]
+
+
+def _supplied_secrets(after: Checkout, id_: str) -> list[str]:
     needed = {each.handed for each in after.resolve()[0].secrets.values() if each.assignment == id_}
-    return sorted(name for name in needed if name and name not in after.mesh.handed)
+    return sorted(filter(None, needed))
 
 
 def suitability_table(why_not: Mapping[str, str]) -> str:

@@ -27,6 +27,7 @@ from gitmesh.vault.sops import SopsEncryptError
 
 _MAX_VALUE_BYTES = DOCUMENT_LIMIT // 2
 """Half the mesh repository's file size limit, to leave room for encryption overhead."""
+_NEWLINE_WARNING = "warning: the value ends in a newline; for a password, repeat with --strip-newline"
 
 
 def hand_secret(
@@ -53,6 +54,7 @@ def hand_secret(
         f"used by {reader_names}; encrypted for the vault on {root.roles.vault.node} and {len(to) - 1} "
         f"recovery key{'s' * (len(to) != 2)}",
         *affix_notes,
+        *([_NEWLINE_WARNING] if not readers and re.fullmatch(rb".*\n", value.reveal()) else []),
         *certificate_notes,
         *_replacement_warnings(checkout, readers),
         *left_out,

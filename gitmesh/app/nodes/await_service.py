@@ -35,6 +35,7 @@ def await_service(
                 return None
             probe = _probe_if_running(round_.status, id_, site)
             if probe is not None and not probe.problem:
+                checkout.fetched()  # later edits are checked against the record in the clone
                 return probe
             reasons = _waiting_reasons(round_.status, id_, site, checkout.folder)
             reasons = [*([probe.problem] if probe else []), *reasons] or [f"{id_} is not running yet"]
@@ -69,7 +70,11 @@ def _waiting_reasons(status: MeshStatus, id_: str, site: Site | None, folder: Pa
     if any(each.condition.severity in (Severity.FAILED, Severity.PAUSED) for each in causes):
         overview = render(Overview(status, causes), ssh_prefix_lookup(folder))
         raise _not_ready_error(id_, f"{id_} cannot become ready until a problem is fixed\n\n{overview}")
-    return list(map(describe_cause, causes))
+    reasons = list(map(describe_cause, causes))
+    if any(each.condition.reason is Reason.AWAITS_VAULT for each in causes):
+        # If the vault rejects a supplied secret, only a note of its node explains why.
+        reasons += [note for node in status.nodes for note in node.notes if f"{id_}." in note]
+    return reasons
 
 
 def _relevant_causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:

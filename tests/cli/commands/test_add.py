@@ -302,3 +302,17 @@ def test_site_and_user_follow_the_route(settled: World) -> None:
     site = Site.of(resolution, "notes@delphi")
     assert not refusals and site and site.url == "https://new.example.org/notes"
     assert first_login(resolution, "notes@delphi")[0] == "owner@new.example.org"
+
+
+def test_secret_that_the_vault_rejects_is_named_and_can_be_replaced(mesh: World) -> None:
+    mesh.write("modules/notes/module.yaml", NOTES.replace("takes: first-start", "source: operator"))
+    (file := mesh.folder / "password").write_text("a-password-of-ordinary-length\n")
+    hand = ("hand", "--new", "notes@delphi.admin", "--file", file, "--repo", mesh.mesh)
+    assert "--strip-newline" in gitmesh(*hand).output
+    add(mesh, *ADD_NOTES, "--wait=0", code=1)
+    mesh.deploy()
+    mesh.pull("delphi")
+    assert "gitmesh hand notes@delphi.admin" in add(mesh, *ADD_NOTES, "--wait=0", code=1).stderr
+    assert "--strip-newline" not in gitmesh(*hand, "--strip-newline").output
+    add(mesh, *ADD_NOTES, "--no-password")
+    assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
