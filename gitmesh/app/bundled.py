@@ -156,7 +156,7 @@ def update_notes(checkout: Checkout, modules: Iterable[str]) -> Iterator[str]:
             yield f"a newer {name} module is available: gitmesh catalogue update {name}"
 
 
-def prepare_bundled_update(checkout: Checkout, name: str | None) -> CatalogueChange:
+def prepare_bundled_update(checkout: Checkout, name: str | None, *, truncate: bool) -> CatalogueChange:
     """Return the update of a module with its contracts, of a contract, or of all. Raises CommandError."""
     selected = _select_definitions(checkout.require_settings(), name)
     contracts = [path for main in selected for path in contracts_of(release_files(), main)]
@@ -174,7 +174,7 @@ def prepare_bundled_update(checkout: Checkout, name: str | None) -> CatalogueCha
         )
     after = checkout.with_files(changes)
     refusals, planned = evaluate_change(checkout, after, tuple(changes))
-    lines, left = diff(checkout.files, after.files)
+    lines, left = diff(checkout.files, after.files, truncate=truncate)
     summary = VendorResult(
         name=name or "bundled",
         remote=f"gitmesh {__version__}",
@@ -195,6 +195,8 @@ def _select_definitions(checkout: Checkout, name: str | None) -> list[str]:
     """Return the main files of the mesh's bundled definitions that have this name, or of all of them."""
     known = definitions(checkout.files)
     origins = {main: origin_of(checkout.files, main) for main in known if name in (None, known[main])}
+    if name in shipped_modules() and not origins:
+        raise UsageError(f"the mesh has no copy of `{name}` to update", f"gitmesh add {name}")
     if name and not origins:
         raise unknown_name_error("catalogue, module or contract", name, known.values(), ())
     if name and not any(origins.values()):

@@ -102,8 +102,10 @@ def changed_paths(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
     ]
 
 
-def diff(before: Mapping[str, bytes], after: Mapping[str, bytes], name: str = "") -> tuple[list[str], int]:
-    """Return the lines of a truncated unified diff and the number of omitted lines.
+def diff(
+    before: Mapping[str, bytes], after: Mapping[str, bytes], name: str = "", *, truncate: bool = True
+) -> tuple[list[str], int]:
+    """Return the lines of a unified diff and the number of omitted lines.
 
     Paths are relative to the catalogue `name`, or else to the mesh.
     """
@@ -111,6 +113,8 @@ def diff(before: Mapping[str, bytes], after: Mapping[str, bytes], name: str = ""
     lines = [
         line for path, _ in changed_paths(before, after) for line in _diff_file(before, after, folder, path)
     ]
+    if not truncate:
+        return lines, 0
     shown = [
         line if len(line) <= MAX_LINE_LENGTH else f"{line[:MAX_LINE_LENGTH]}…"
         for line in lines[:MAX_DIFF_LINES]

@@ -40,7 +40,7 @@ from gitmesh.report.vendor_result import VendorResult, as_text
 from gitmesh.report.wording import pluralize
 
 _yes_option = click.option(
-    "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal."
+    "--yes", "-y", is_flag=True, help="Do not ask for confirmation. Required without a terminal."
 )
 _form_option = make_format_option(
     "text", "json", "markdown", help_="Output format. Use markdown for a pull request."
@@ -193,7 +193,10 @@ def update(
         if bundled and (commit or pinned):
             raise UsageError("--commit and --pinned apply only to vendored catalogues")
         if bundled or (not (commit or pinned) and selects_bundled(checkout, name)):
-            _review_and_write(checkout, lambda: prepare_bundled_update(checkout, name), yes, form)
+            truncate = form == "markdown"  # forges limit the length of a pull request's description
+            _review_and_write(
+                checkout, lambda: prepare_bundled_update(checkout, name, truncate=truncate), yes, form
+            )
         else:
             _review_and_write(
                 checkout, lambda: prepare_update(checkout, name, commit, pinned=pinned), yes, form

@@ -11,6 +11,7 @@ from gitmesh import __version__
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.catalogue.bundled import release_files
+from gitmesh.catalogue.vendor import MAX_DIFF_LINES
 from gitmesh.cli.main import cli
 from gitmesh.trust.secret import Secret
 from tests.catalogue.test_vendor import SCHEMA
@@ -307,3 +308,21 @@ def test_missing_and_invalid_values_are_described(world):
     prepare(world)
     assert "before the @" in add(world, "postfix", *ON_ATHENS, code=3).stderr
     assert "before the @" in add(world, "postfix", *ON_ATHENS, "--set=sender=a@example.org", code=2).stderr
+
+
+def test_purpose_leads_to_the_modules_that_describe_it(world):
+    for word, module in (("mail", "postfix"), ("S3", "seaweedfs")):
+        assert f"`{module}`" in add_json(world, word, code=2)["error"]["message"]
+
+
+def test_update_of_a_module_that_the_mesh_lacks_leads_to_add(world):
+    assert update(world, "blog", code=2)["error"]["command"] == "gitmesh add blog"
+
+
+def test_update_shows_the_whole_diff_and_replaces_a_digest_of_the_same_tag(world):
+    for path, blob in release_files("0.2.0").items():
+        world.write(path, blob.decode())
+    prepare(world)
+    result = update(world, "--yes")
+    assert result["left"] == 0 and len(result["diff"]) > MAX_DIFF_LINES
+    assert [each[0] for each in result["diff"] if "image: docker.io/miniflux/" in each] == ["-", "+"]
