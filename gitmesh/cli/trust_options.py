@@ -21,7 +21,7 @@ _key_option = click.option(
     type=click.Path(path_type=Path, dir_okay=False),
     help="Sign with this root key: an OpenSSH private key or the root.key file from genesis. Repeatable.",
 )
-_yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+_yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 
 
 def signing_options(command: Command) -> Command:

@@ -66,3 +66,8 @@ def test_hints_name_existing_commands_and_pages(word: str) -> None:
             assert (PROJECT / how.removeprefix("see ")).is_file()
         else:
             assert command_error(how) is None
+
+
+def test_yes_has_its_short_form_in_every_command() -> None:
+    options = (each.opts for name in command_names() for each in find_command(name.split())[0].params)
+    assert {tuple(each) for each in options if "--yes" in each} == {("--yes", "-y")}

@@ -62,7 +62,7 @@ _MAX_LISTED_COMMITS = 5
     help="Replace all pending approvals with one for the latest main (with --renew: for the current "
     "deployment).",
 )
-@click.option("--yes", is_flag=True, help="Sign without asking for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Sign without asking for confirmation.")
 @click.option(
     "--wait",
     type=click.IntRange(min=0),

@@ -34,7 +34,7 @@ def import_() -> None:
     "--profile", "profiles", multiple=True, help="Also import the services in this Compose profile."
 )
 @click.option("--dry-run", is_flag=True, help="Show the module, and write nothing.")
-@click.option("--yes", is_flag=True, help="Apply changes in the Compose files to an existing module.")
+@click.option("--yes", "-y", is_flag=True, help="Apply changes in the Compose files to an existing module.")
 @pr_option
 @repo_option
 @format_option

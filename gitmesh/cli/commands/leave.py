@@ -30,7 +30,7 @@ _MESH_WIDE_ROLES = {
 
 @click.command(epilog="Example: gitmesh leave --keep-running")
 @click.option("--keep-running", is_flag=True, help="Keep the services running as ordinary systemd units.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @root_option
 @format_option
 def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:

@@ -25,7 +25,7 @@ from gitmesh.core.model.record import Orphan, Record
 @click.option(
     "--done", is_flag=True, help="Remove the purge requests once `gitmesh status` reports the data as purged."
 )
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @pr_option
 @repo_option
 @format_option

@@ -62,7 +62,7 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     default="",
     help="The first trust root's digest, if your key never signed a trust root.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @wait_option
 @click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic

@@ -25,7 +25,7 @@ from gitmesh.cli.pr_option import pr_option
 @click.option(
     "--emergency", is_flag=True, help="Do not wait for nodes that are not reporting. They lose their login."
 )
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @pr_option
 @repo_option
 @format_option

@@ -46,7 +46,7 @@ from gitmesh.report.safe import safe
 )
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, **settings: Any) -> None:
     """Set up a new mesh on a Debian server.
 

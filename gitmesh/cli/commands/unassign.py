@@ -19,7 +19,7 @@ from gitmesh.cli.pr_option import pr_option
 @click.command(epilog="Example: gitmesh unassign gitea athens")
 @click.argument("module", callback=reject_assignment_id, shell_complete=completers.assigned_modules)
 @click.argument("node", shell_complete=completers.assigned_nodes)
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @pr_option
 @repo_option
 @format_option
