@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from gitmesh.app.workspace.shipped import shipped_modules
 from tests.apps.bundled import list_tested_grades
 from tests.apps.grades import GRADES, grading
+from tools.reference import applications
 
 OLD, NEW = {"source": "npm", "version": "1"}, {"source": "npm", "version": "2"}
 EARNED = {"resolves": True, "runs": OLD, "restores": OLD}
@@ -47,3 +49,9 @@ def test_every_shipped_grade_has_a_test() -> None:
     for module, grades in json.loads(GRADES.read_text()).items():
         assert module in shipped_modules()
         assert set(grades) <= {"resolves", *list_tested_grades(module, upstream=True)}, module
+
+
+def test_reference_requires_sign_on_only_for_a_required_route() -> None:
+    after = dict(pairwise(applications.blocks()))
+    assert "Requires" not in after["### prometheus"]
+    assert "Requires: `route`, `forward-auth`" in after["### overview"]

@@ -58,10 +58,10 @@ def _details(entry: Entry) -> Mapping[str, Sequence[str]]:
     parts = [*module.get("containers", {}).values(), *module.get("jobs", {}).values()]
     requires = module.get("requires", {})
     contracts = [each for each in requires.values() if each.get("module") not in (None, "secret")]
-    signed_in = ["forward-auth" for each in contracts if each.get("sign-in")]
+    contracts += [{**each, "module": "forward-auth"} for each in contracts if each.get("sign-in")]
     return {
         "Images": [each["image"].partition("@")[0] for each in parts if "image" in each],
-        "Requires": [*(each["module"] for each in contracts if not each.get("optional")), *signed_in],
+        "Requires": [each["module"] for each in contracts if not each.get("optional")],
         "Optional": [each["module"] for each in contracts if each.get("optional")],
         "Provides": entry.provides,
         "Settings": [name for name, each in requires.items() if "operator" in each],
