@@ -71,10 +71,14 @@ def draft_adopted_assignment(checkout: Checkout, node: str, adoption: Adoption) 
             del wanted["values", key]
     if adoption.as_ is not None:
         wanted["as",] = adoption.as_
+    deployed = checkout.record.of(f"{adoption.module}@{node}").places
     for keys, value in wanted.items():
         configured = None if existing is None else _configured_value(existing, keys)
         if configured is None:
             draft.put(keys, value)
+            if keys[0] == "place" and deployed.get(keys[1], value) != value:
+                # Nothing must be transferred from the old location. `fresh` keeps the content of the new one.
+                draft.add("fresh", keys[1])
         elif configured != value:
             _note_difference(draft, adoption, ".".join(keys), configured, value)
             # The running value is not kept, so the report must not list it.

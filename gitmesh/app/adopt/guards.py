@@ -58,16 +58,14 @@ def unrelated_containers(
 def existing_data_warnings(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:
     """Yield a warning if the assignment is already deployed with different data directories.
 
-    Changing their place would request a move over the adopted data. The repository does not record whether
-    the service has run or has been waiting for these containers.
+    The repository does not record whether the service has run or has been waiting for these containers.
     """
     own = checkout.record.of(f"{adoption.module}@{node}").places
     if other := [name for name in _differing_places(checkout, node, adoption) if name in own]:
-        moved = "".join(f" --moved {name}" for name in other)
         yield (
             "unless `gitmesh status` shows the service waiting for these containers, it has its own data "
-            f"at {', '.join(own[name] for name in other)}; to leave that data behind: gitmesh assign "
-            f"{adoption.module} {node}{moved}; after deployment, status asks you to confirm the adopted data"
+            f"at {', '.join(own[name] for name in other)}; commit only if you want to leave that data "
+            "behind, and status then asks you to confirm the adopted data"
         )
 
 

@@ -565,7 +565,7 @@ def _empty_starts(
         under_way |= name in (*assignment.awaited, *after.transferring)
         same_location = _used_same_location(before, after, name, renamed)
         if is_fresh or ((not old or elsewhere) and not under_way and not same_location):
-            unknown = same_location or (not old and name in assignment.place)
+            unknown = same_location or name in assignment.place
             yield name, (f"at {place}", _EXISTING_DATA_NOTE) if unknown else (f"at {place}",)
 
 

@@ -1,7 +1,6 @@
 """`node adopt` does not break running services inside or outside the mesh."""
 
 import re
-import shlex
 import shutil
 
 import pytest
@@ -15,7 +14,7 @@ from gitmesh.images.registry import RemoteImage
 from tests.cli.commands import test_adopt_imported, test_import_review
 from tests.cli.commands.test_adopt_draft import RUNNING, container
 from tests.cli.commands.test_adopt_imported import WEB, adopt_containers, import_services, volume
-from tests.cli.commands.test_edits_after_rename import deploy, run
+from tests.cli.commands.test_edits_after_rename import deploy
 from tests.cli.commands.test_node_adopt import written_assignments
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git
@@ -45,13 +44,15 @@ def test_another_project_of_a_deployed_image_is_left_alone(world):
     assert not git(world.mesh, "status", "--short")
 
 
-def test_abandoning_deployed_data_needs_confirmation(world):
+def test_adopting_for_a_deployed_service_warns_and_starts_no_transfer(world):
     web = container("web", "a/b:1", [], [volume("data")])
-    output = adopt_containers(world.mesh, web)
-    run(world, *shlex.split(re.search(r"first: .*: gitmesh (assign .*);", output)[1]))
+    assert "/var/lib/mesh/wiki/data" in adopt_containers(world.mesh, web)
     deploy(world)
     kept = open_mesh(world.mesh).record.of("wiki@athens")
-    assert kept.places == {"data": "/v/data"} and not kept.moving
+    assert kept.places == {"data": "/v/data"} and not kept.moving and not kept.transferring
+    assert [each.where for each in open_mesh(world.mesh).record.orphans.values()] == [
+        "/var/lib/mesh/wiki/data"
+    ]
     assert "has its own data" not in adopt_containers(world.mesh, web)
 
 
