@@ -298,7 +298,7 @@ def test_outdated_consumer_is_named_with_its_update(tmp_path):
     assert "next: git add" in gitmesh("catalogue", "update", "caddy", "--yes", "--repo", world.mesh).stdout
 
 
-def test_contract_name_leads_to_its_provider(world):
+def test_contract_name_suggests_its_provider(world):
     assert add_json(world, "smtp", code=2)["error"]["command"] == "gitmesh add postfix"
 
 
@@ -310,12 +310,12 @@ def test_missing_and_invalid_values_are_described(world):
     assert "before the @" in add(world, "postfix", *ON_ATHENS, "--set=sender=a@example.org", code=2).stderr
 
 
-def test_purpose_leads_to_the_modules_that_describe_it(world):
+def test_purpose_suggests_the_modules_that_describe_it(world):
     for word, module in (("mail", "postfix"), ("S3", "seaweedfs")):
         assert f"`{module}`" in add_json(world, word, code=2)["error"]["message"]
 
 
-def test_update_of_a_module_that_the_mesh_lacks_leads_to_add(world):
+def test_update_of_a_module_that_the_mesh_lacks_suggests_add(world):
     assert update(world, "blog", code=2)["error"]["command"] == "gitmesh add blog"
 
 
