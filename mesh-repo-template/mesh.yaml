@@ -10,7 +10,7 @@ mailbox: ssh://git@git.example.org/hellas.git
 deploy: {branch: deploy}
 
 # The gitmesh release that the nodes run. Raise it after an upgrade to enable the new release's features.
-gitmesh: '0.3.0'
+gitmesh: '0.4.0'
 
 domain: example.org
 timezone: Europe/Berlin

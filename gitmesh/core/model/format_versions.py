@@ -19,8 +19,9 @@ V0_2 = "0.2.0"
 """docs/reference/repository.md lists the additions of each release."""
 
 V0_3 = "0.3.0"
+V0_4 = "0.4.0"
 
-FORMAT_RELEASES = (V0_2, V0_3)
+FORMAT_RELEASES = (V0_2, V0_3, V0_4)
 """The releases that changed the published documents, in order."""
 
 
