@@ -14,7 +14,7 @@ from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, mesh_files, refusals_of
+from tests.cases.support import HERE, mesh_files, refusals_of
 
 PATTERNS = [
     ("[a-z]+", "abc\n"),

@@ -18,7 +18,7 @@ from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE
+from tests.cases.support import HERE
 
 _LINTED = "a check takes it; tests/catalogue/test_lint.py lints the page's mesh"
 NOT_RUN = {

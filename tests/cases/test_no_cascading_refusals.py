@@ -10,7 +10,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from tests.cases.mutations import mistakes
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 from tests.template import TEMPLATE
 
 BASE = mesh_files(HERE / "resolved" / "the-base")

@@ -12,7 +12,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.report import github, markdown, sarif
 from gitmesh.report import json as as_json
 from gitmesh.report.terminal import render
-from tests.cases.test_cases import HERE, REFUSED, refusals_of
+from tests.cases.support import HERE, REFUSED, refusals_of
 from tests.real import PROJECT
 
 SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "refusals.json").read_text()))

@@ -10,7 +10,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 
 BASE = mesh_files(HERE / "resolved" / "the-base")
 ASSIGNMENT = "assignments/athens/app.yaml"

@@ -15,8 +15,8 @@ from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.model.refusal import Code, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import APP, BASE_CASE
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import APP, BASE_CASE
 from tests.real import PROJECT
 
 APP_VALUES = "values: {web.name: app.example.org}\n"

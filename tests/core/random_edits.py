@@ -13,7 +13,7 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 from tests.core.data.histories import possible_facts
 from tests.core.optional_services import FILES as OPTIONAL_SERVICES
 from tests.template import TEMPLATE

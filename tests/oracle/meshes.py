@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from hypothesis import strategies as st
 
-from tests.cases.test_cases import HERE
+from tests.cases.support import HERE
 
 SEATS = {"the-alpha": "alpha", "the-beta": "beta"}
 CONTRACTS = ("alpha", "beta", "gamma", "delta")

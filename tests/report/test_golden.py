@@ -12,8 +12,8 @@ import pytest
 
 from gitmesh.report import github, markdown, sarif
 from gitmesh.report import json as as_json
-from tests.cases.test_cases import HERE as CASES
-from tests.cases.test_cases import refusals_of
+from tests.cases.support import HERE as CASES
+from tests.cases.support import refusals_of
 from tests.real import PROJECT
 
 GOLDEN = PROJECT / "tests/report/golden"

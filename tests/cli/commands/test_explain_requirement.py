@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 from tests.cli.small_mesh import FILES, write_mesh
 
 SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "explained.json").read_text()))

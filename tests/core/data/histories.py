@@ -15,7 +15,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 
 NODES = ("athens", "delphi", "sparta")
 BASE = {path: blob.decode() for path, blob in mesh_files(HERE / "resolved/the-base").items()}

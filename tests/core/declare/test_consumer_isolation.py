@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.core.model.declaration import CheckSpec, Declaration, TextWithHoles
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import BASE_CASE, declarations
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import BASE_CASE, declarations
 
 IDS = ("app@athens.database", "app@athens.reports", "bpp@athens.database", "bpp@athens.reports")
 

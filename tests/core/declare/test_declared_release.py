@@ -10,8 +10,8 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import EMPTY, AssignmentRecord, Record, from_json, to_json
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.node_plan import plan_node
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import BASE_CASE, declarations, resolved
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import BASE_CASE, declarations, resolved
 
 
 def with_release(said: str) -> dict[str, str | None]:

@@ -14,7 +14,7 @@ from tests.core.commit_sequence import (
     deploy_first,
     resolve_next,
 )
-from tests.core.resolve.test_resolver import APP
+from tests.core.resolve.support import APP
 
 
 @pytest.mark.parametrize(("release", "added"), [(V0_2, ""), (V0_3, " --quote-all-identifiers")])

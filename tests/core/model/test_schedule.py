@@ -9,10 +9,10 @@ import pytest
 
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.schedule import SHORTHANDS, job_timeout, schedule_problem
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.core.definitions import IMAGE, refused_once
+from tests.core.resolve.support import BASE_CASE, declarations
 from tests.core.resolve.test_host_requirements import app
-from tests.core.resolve.test_resolver import BASE_CASE, declarations
 from tests.real import require
 
 CALENDARS = [

@@ -15,7 +15,7 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 
 pytestmark = pytest.mark.rule("B12")
 

@@ -12,12 +12,12 @@ from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.explanation import explain_requirements
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.yaml.document import read
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.cli.commands.test_edit_commands import gitmesh
 from tests.cli.small_mesh import write_mesh
 from tests.core.commit_sequence import MESH, declared, deploy_first, deploy_next, resolve_next
 from tests.core.optional_services import FILES, provider_module
-from tests.core.resolve.test_resolver import BASE_CASE
+from tests.core.resolve.support import BASE_CASE
 
 WIKI, AUTO = "assignments/athens/wiki.yaml", "auto-use: true\n"
 BASE = {**MESH, **FILES, WIKI: AUTO}

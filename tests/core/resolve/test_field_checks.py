@@ -10,7 +10,7 @@ from gitmesh.core.resolve.field_checks import check_readable
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, REFUSED, RESOLVED, mesh_files, record_of
+from tests.cases.support import HERE, REFUSED, RESOLVED, mesh_files, record_of
 
 CASES = [*(f"refused/{name}" for name in REFUSED), *(f"resolved/{name}" for name in RESOLVED)]
 SERVED = """\

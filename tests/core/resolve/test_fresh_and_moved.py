@@ -21,7 +21,7 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
-from tests.core.resolve.test_resolver import APP
+from tests.core.resolve.support import APP
 
 pytestmark = pytest.mark.rule("G8")
 STAYS = AT_SPARTA[APP]

@@ -11,7 +11,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report.terminal import render
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 
 BASE = mesh_files(HERE / "resolved" / "the-base")
 LINES = [(path, number) for path, blob in sorted(BASE.items()) for number in range(blob.count(b"\n"))]

@@ -9,9 +9,9 @@ import sys
 import pytest
 
 from gitmesh.core.model.refusal import Code
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.core.definitions import IMAGE
-from tests.core.resolve.test_resolver import APP, BASE_CASE, declarations, resolved
+from tests.core.resolve.support import APP, BASE_CASE, declarations, resolved
 from tests.real import PROJECT
 
 NAME = "web.name: app.example.org"
@@ -146,7 +146,7 @@ from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import Record, to_json
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, mesh_files
+from tests.cases.support import HERE, mesh_files
 files = mesh_files(HERE / "resolved" / "values-in-three-layers")
 if sys.argv[1] == "backwards":
     files = dict(reversed(files.items()))

@@ -9,7 +9,7 @@ from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import Code
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.core.commit_sequence import (
     APP_VALUES,
     AT_SPARTA,
@@ -25,7 +25,7 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
-from tests.core.resolve.test_resolver import APP, BASE_CASE
+from tests.core.resolve.support import APP, BASE_CASE
 
 # --- moves (G8) ----------------------------------------------------------------------------------------
 

@@ -14,8 +14,8 @@ from gitmesh.core.model.identity import MAX_IDENTITY_LENGTH, dns_label, logins, 
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.repo.yaml.edit import put
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import APP, BASE_CASE, declarations, resolved
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import APP, BASE_CASE, declarations, resolved
 from tests.test_template import refusals_of
 
 OTHER = "assignments/sparta/app.yaml"

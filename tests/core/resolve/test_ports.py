@@ -13,7 +13,7 @@ from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, ProviderKind, 
 from gitmesh.core.model.record import EMPTY, AssignmentRecord, Record
 from gitmesh.core.model.refusal import NOWHERE, Code
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports
-from tests.core.resolve.test_resolver import declarations
+from tests.core.resolve.support import declarations
 
 ATHENS = Node("athens", NOWHERE, "10.7.0.11", first=31000, last=31009, reserved=frozenset({31002}))
 MESH = Mesh("hellas", "x", NOWHERE, nodes={"athens": ATHENS})

@@ -12,7 +12,7 @@ from gitmesh.core.model.record import EMPTY, Arrival, DataOrigin, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import Resolution
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.core.commit_sequence import (
     APP_VALUES,
     AT_SPARTA,
@@ -27,7 +27,7 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
-from tests.core.resolve.test_resolver import APP, BASE_CASE
+from tests.core.resolve.support import APP, BASE_CASE
 
 
 @pytest.mark.rule("G8")

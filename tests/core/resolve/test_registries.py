@@ -14,8 +14,8 @@ from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.deploy.slices import build_slices
 from gitmesh.trust.declaration_bytes import declaration_blob
 from gitmesh.trust.keys import SealingKey, SigningKey
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import BASE_CASE, declarations, resolved
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import BASE_CASE, declarations, resolved
 
 HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Drop, Put
 from gitmesh.core.resolve.requirement_renames import unused_data_warnings
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.core.commit_sequence import APP_VALUES, MESH, declared, deploy_next, resolve_next
-from tests.core.resolve.test_resolver import BASE_CASE
+from tests.core.resolve.support import BASE_CASE
 
 APP = "modules/app/module.yaml"
 MODULE = mesh_files(BASE_CASE)[APP].decode()

@@ -3,44 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 
 import pytest
 
-from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.declaration import Declaration, LoginHole, SecretHole, TextWithHoles
+from gitmesh.core.model.declaration import LoginHole, SecretHole, TextWithHoles
 from gitmesh.core.model.dependencies import Dependency, unmet_dependencies
 from gitmesh.core.model.identity import MAX_IDENTITY_LENGTH, dns_label, logins, make_identity
-from gitmesh.core.model.record import AssignmentRecord, Record, Resource, from_json, to_json
-from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
-from gitmesh.core.resolve.resolver import Resolution, resolve
-from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import HERE, mesh_files
-
-APP = "assignments/athens/app.yaml"
-BASE_CASE = HERE / "resolved" / "the-base"
-
-
-def resolved(
-    changes: Mapping[str, str | None] | None = None, record: Record | None = None
-) -> tuple[Resolution, tuple[Refusal, ...]]:
-    """Return (resolution, refusals) for the changed base mesh. A change of None deletes the file."""
-    files = mesh_files(BASE_CASE)
-    for path, text in (changes or {}).items():
-        if text is None:
-            del files[path]
-        else:
-            files[path] = text.encode()
-    mesh, refusals = load(files)
-    resolution = resolve(mesh, record or Record())
-    return resolution, sort_refusals([*refusals, *resolution.refusals])
-
-
-def declarations(changes: Mapping[str, str | None] | None = None) -> dict[str, Declaration]:
-    """Return the declarations, asserting that nothing is refused."""
-    resolution, refusals = resolved(changes)
-    assert refusals == ()
-    return build_declarations(resolution)
+from gitmesh.core.model.record import AssignmentRecord, Resource, from_json, to_json
+from gitmesh.core.model.refusal import Code
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import APP, BASE_CASE, declarations, resolved
 
 
 @pytest.mark.rule("B10")

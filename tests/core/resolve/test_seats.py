@@ -10,8 +10,8 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.repo.load.commit import load
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import BASE_CASE, resolved
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import BASE_CASE, resolved
 
 SECOND = "assignments/delphi/postgres.yaml"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.core.model.refusal import Code
-from tests.core.resolve.test_resolver import resolved
+from tests.core.resolve.support import resolved
 
 AGENT = """
 module: agent

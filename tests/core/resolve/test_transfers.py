@@ -12,7 +12,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import Endpoint, Storage, TransferPhase, TransferProgress, replaced_paths
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.what_if import loss_of
-from tests.cases.test_cases import HERE
+from tests.cases.support import HERE
 from tests.core.commit_sequence import (
     AT_SPARTA,
     MOVED,
@@ -22,7 +22,7 @@ from tests.core.commit_sequence import (
     resolve_next,
 )
 from tests.core.data.histories import BASE, NODES
-from tests.core.resolve.test_resolver import APP
+from tests.core.resolve.support import APP
 
 DATA, CLUSTER = "/var/lib/mesh/app/data", "/var/lib/mesh/postgres/data"
 SERVER, POSTGRES = "assignments/sparta/postgres.yaml", "modules/postgres/module.yaml"

@@ -16,8 +16,8 @@ from tests.core.commit_sequence import (
     deploy_next,
     resolve_next,
 )
+from tests.core.resolve.support import APP
 from tests.core.resolve.test_requirement_renames import ALL, WAS, renamed
-from tests.core.resolve.test_resolver import APP
 
 pytestmark = pytest.mark.rule("G8")
 AWAY = {APP: None, "mesh.yaml": MESH["mesh.yaml"] + "allow: {drop: [athens]}\n"}

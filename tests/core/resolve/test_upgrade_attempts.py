@@ -12,7 +12,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.core import commit_sequence
 from tests.core.commit_sequence import APP_VALUES, MOVED, declared, deploy_first, deploy_next, resolve_next
-from tests.core.resolve.test_resolver import APP
+from tests.core.resolve.support import APP
 from tests.core.resolve.test_upgrades import app
 
 pytestmark = pytest.mark.rule("G8")

@@ -16,10 +16,10 @@ from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.core.resolve.resolver import Resolution
-from tests.cases.test_cases import mesh_files
+from tests.cases.support import mesh_files
 from tests.core.commit_sequence import Changes, declared, deploy_first, deploy_next, resolve_next
 from tests.core.definitions import refusal_text, refusals_of, with_container
-from tests.core.resolve.test_resolver import APP, BASE_CASE, resolved
+from tests.core.resolve.support import APP, BASE_CASE, resolved
 
 MESH = {"mesh.yaml": f"{mesh_files(BASE_CASE)['mesh.yaml'].decode()}gitmesh: '0.2.0'\n"}
 STORE = "assignments/sparta/postgres.yaml"

@@ -6,8 +6,8 @@ import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.refusal import Code
-from tests.cases.test_cases import mesh_files
-from tests.core.resolve.test_resolver import APP, BASE_CASE, declarations, resolved
+from tests.cases.support import mesh_files
+from tests.core.resolve.support import APP, BASE_CASE, declarations, resolved
 
 LABELLED = {"nodes/athens.yaml": "address: 10.7.0.11\nports: {from: 31000, to: 31999}\nlabels: [big, edge]\n"}
 NAME = "values: {web.name: app.example.org}\n"

@@ -23,7 +23,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml import cache as caching
 from gitmesh.repo.yaml.cache import Cache
-from tests.cases.test_cases import HERE, REFUSED, RESOLVED, mesh_files
+from tests.cases.support import HERE, REFUSED, RESOLVED, mesh_files
 from tests.real import PROJECT
 from tests.template import TEMPLATE
 from tests.test_template import template
