@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-from base64 import b64encode
 from collections.abc import Generator, Iterator
 from contextlib import nullcontext
 from pathlib import Path
@@ -23,7 +22,7 @@ from gitmesh.vault.generate import generate_secret
 from tests import canary
 from tests.host.settled_mesh import copy_of, servers_down, settled_mesh
 from tests.in_process_git import in_process_git
-from tests.real import shared
+from tests.real import EXAMPLE_MESH
 from tests.world import World
 
 pytest_plugins = ["tests.tiers"]
@@ -201,12 +200,9 @@ def _cores_as_before() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def example_mesh(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of the reference folder's example mesh, with its elided keys (`ed25519:…`) filled in."""
+    """A copy of the example mesh, outside this repository."""
     copy = tmp_path_factory.mktemp("example") / "mesh"
-    shutil.copytree(shared("example-mesh"), copy)
-    for number, file in enumerate(sorted((copy / "nodes").iterdir())):
-        key = b64encode(bytes([number] * 32)).decode()
-        file.write_text(file.read_text().replace("…", key))
+    shutil.copytree(EXAMPLE_MESH, copy)
     return copy
 
 

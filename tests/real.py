@@ -1,4 +1,4 @@
-"""External test prerequisites: real software and the reference folder."""
+"""External test prerequisites: real software and public corpora."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
+EXAMPLE_MESH = (PROJECT / "tests/example-mesh").resolve(strict=True)
+PUBLIC_CORPORA = ("api-descriptions", "compose", "templates", "vectors")
+"""Other projects' data, which is not distributed with gitmesh. All other fixtures are in the repository."""
 
 
 def require(condition: object, reason: str) -> None:
@@ -20,9 +23,13 @@ def require(condition: object, reason: str) -> None:
 
 
 def shared(path: str) -> Path:
-    """Return a path in the reference folder, or skip the test if it is missing."""
+    """Return a path in a public corpus. Skip the test only if that whole corpus is absent."""
+    corpus = Path(path).parts[0]
+    if corpus not in PUBLIC_CORPORA:
+        pytest.fail(f"{corpus} is not a public corpus; add the fixture to tests/")
     base = Path(os.environ.get("GITMESH_SHARED", PROJECT.parent / "shared"))
-    found = base / path
-    if not found.exists():
-        pytest.skip(f"the reference folder has no {path} here (GITMESH_SHARED names it)")
-    return found
+    if not (base / corpus).exists():
+        pytest.skip(f"the public corpus `{corpus}` is not in {base} (set GITMESH_SHARED)")
+    if not (base / path).exists():
+        pytest.fail(f"{base / path} is missing from its corpus")
+    return base / path

@@ -18,7 +18,7 @@ from gitmesh.core.contract.values import ALPHABETS, can_be_generated, check_valu
 from gitmesh.core.model.mesh import FieldName, Json
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.yaml.document import read
-from tests.real import shared
+from tests.real import EXAMPLE_MESH
 
 # --- schemas -------------------------------------------------------------------------------------------
 
@@ -434,7 +434,7 @@ def test_secret_contract_fields_cannot_change() -> None:
 def test_example_contracts_parse() -> None:
     contracts = {}
     problems: list[Refusal] = []
-    for file in sorted(shared("example-mesh/contracts").glob("*.yaml")):
+    for file in sorted((EXAMPLE_MESH / "contracts").glob("*.yaml")):
         value, refused = read(file.name, file.read_bytes())
         assert refused == []
         contract, refused = parse_contract(f"contracts/{file.name}", value)

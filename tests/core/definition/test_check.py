@@ -10,7 +10,7 @@ from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import read
 from tests.core.definitions import SEATS, refusals_of, with_container
-from tests.real import shared
+from tests.real import EXAMPLE_MESH
 
 
 def test_valid_module_is_accepted() -> None:
@@ -48,14 +48,14 @@ when:
 
 def test_example_modules_are_valid() -> None:
     contracts = {}
-    for file in shared("example-mesh/contracts").glob("*.yaml"):
+    for file in (EXAMPLE_MESH / "contracts").glob("*.yaml"):
         value, _ = read(file.name, file.read_bytes())
         contract, _ = parse_contract(f"contracts/{file.name}", value)
         assert contract is not None
         contracts[file.stem] = contract
     seats = {**SEATS, "mesh-store": "postgres-database", "mesh-broker": "amqp-vhost"}
     problems: list[Refusal] = []
-    folders = sorted(shared("example-mesh/modules").iterdir())
+    folders = sorted((EXAMPLE_MESH / "modules").iterdir())
     for folder in folders:
         value, _ = read(folder.name, (folder / "module.yaml").read_bytes())
         beside = {each.name: each.read_bytes() for each in folder.iterdir() if each.name != "module.yaml"}

@@ -22,7 +22,7 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.repo.yaml.validate import schema
 from tests.cli.small_mesh import FILES
-from tests.real import shared
+from tests.real import EXAMPLE_MESH
 from tests.template import TEMPLATE
 
 DIALECTS = (Draft202012Validator, Draft7Validator)
@@ -51,7 +51,7 @@ def files_of(folder: Path) -> dict[str, bytes]:
 
 def meshes() -> list[dict[str, bytes]]:
     """Return the files of the template and of the example mesh."""
-    return [files_of(TEMPLATE), files_of(shared("example-mesh"))]
+    return [files_of(TEMPLATE), files_of(EXAMPLE_MESH)]
 
 
 @pytest.mark.rule("B5", "B1")

@@ -14,7 +14,7 @@ import pytest
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.transport import RepoError, init_bare
 from gitmesh.repo.git.tree import Tree, open_tree
-from tests.real import require, shared
+from tests.real import EXAMPLE_MESH, require
 from tests.repo.git.test_objects import raw_commit, raw_object, raw_tree
 
 GOOD = {
@@ -122,7 +122,7 @@ def test_a_bare_clone_is_read(tmp_path: Path) -> None:
 
 @both
 def test_the_example_mesh_is_read(tmp_path: Path, read: Read) -> None:
-    source = shared("example-mesh")
+    source = EXAMPLE_MESH
     for path in source.rglob("*"):
         if path.is_file():
             write_tree_files(tmp_path, {str(path.relative_to(source)): path.read_bytes()})

@@ -13,7 +13,7 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put
 from gitmesh.repo.yaml.render import render
 from gitmesh.repo.yaml.strict import strictly_equal
-from tests.real import shared
+from tests.real import EXAMPLE_MESH
 from tests.template import TEMPLATE
 
 
@@ -24,7 +24,7 @@ def value_of(blob: bytes) -> Any:
 
 
 def test_adding_pin_preserves_other_bytes() -> None:
-    before = (shared("example-mesh") / "assignments/athens/gitea.yaml").read_bytes()
+    before = (EXAMPLE_MESH / "assignments/athens/gitea.yaml").read_bytes()
     after = put(before, ["pins", "database"], "postgres@sparta")
     assert after == before + b"pins:   {database: postgres@sparta}\n"
 
@@ -52,7 +52,7 @@ EDITS = [
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("folder", ["assignments", "nodes", "spreads", "modules", "contracts"])
 def test_put_then_drop_restores_original_bytes(form: str, folder: str) -> None:
-    files = sorted((shared("example-mesh") / folder).rglob("*.yaml"))
+    files = sorted((EXAMPLE_MESH / folder).rglob("*.yaml"))
     assert files
     for file in files:
         before = FORMS[form](file.read_bytes())
@@ -249,7 +249,7 @@ def test_edit_changes_only_requested_value(old: dict[str, Any], keys: list[str],
 
 def documents(mesh: str) -> list[bytes]:
     """Return every YAML file of the template or the example mesh."""
-    folder = TEMPLATE if mesh == "template" else shared(mesh)
+    folder = TEMPLATE if mesh == "template" else EXAMPLE_MESH
     return [each.read_bytes() for each in sorted(folder.rglob("*.yaml"))]
 
 

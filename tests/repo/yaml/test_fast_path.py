@@ -17,7 +17,7 @@ from ruamel.yaml import YAML
 from gitmesh.repo.yaml import document, fast_path
 from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.strict import strictly_equal
-from tests.real import PROJECT, shared
+from tests.real import EXAMPLE_MESH, PROJECT, shared
 from tests.repo.yaml.helpers import read_slowly, value_of
 from tests.template import TEMPLATE
 
@@ -34,10 +34,9 @@ def assert_readers_agree(text: str) -> None:
 
 @pytest.mark.parametrize("folder", ["compose", "example-mesh"])
 def test_the_readers_agree_on_real_files(folder: str) -> None:
-    files = sorted(shared(folder).rglob("*.yaml"))
-    assert files
-    for file in files:
-        assert_readers_agree(file.read_text("utf-8"))
+    assert real_documents(folder)
+    for text in real_documents(folder):
+        assert_readers_agree(text)
 
 
 def test_the_template_is_read_fast() -> None:
@@ -48,7 +47,7 @@ def test_the_template_is_read_fast() -> None:
 def test_the_example_mesh_is_read_fast() -> None:
     slow = [
         file.name
-        for file in sorted(shared("example-mesh").rglob("*.yaml"))
+        for file in sorted(EXAMPLE_MESH.rglob("*.yaml"))
         if not is_safe_for_fast_reader(file.read_text("utf-8"))
     ]
     assert len(slow) <= 1
@@ -155,8 +154,8 @@ def test_the_readers_agree_on_anything(opening: str, pieces: list[str], ending: 
 
 @lru_cache(maxsize=2)
 def real_documents(folder: str) -> list[str]:
-    """Return the YAML documents of a reference folder or the template."""
-    base = TEMPLATE if folder == "template" else shared(folder)
+    """Return the YAML documents of the template, the example mesh or a public corpus."""
+    base = {"template": TEMPLATE, "example-mesh": EXAMPLE_MESH}.get(folder) or shared(folder)
     return [file.read_text("utf-8") for file in sorted(base.rglob("*.yaml"))]
 
 
