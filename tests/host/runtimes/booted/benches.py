@@ -26,15 +26,9 @@ IMAGE = "registry.example.org/tools/box:1"
 NOW = 1_800_000_000
 
 
-class NothingRuns(Exception):
-    """Raised if a test needs a running container but the runtime starts none."""
-
-
 class Bench(Protocol):
     """A runtime, with methods to inspect its containers from inside and outside."""
 
-    starts_containers: bool
-    """If False, `inside`, `first` and `machine` raise `NothingRuns`."""
     root: Path
     image: str
     """A locally available image, with its digest."""
@@ -62,8 +56,6 @@ class Bench(Protocol):
 class FolderBench:
     """A directory-based bench for runtimes that start nothing. `request.param` names the runtime."""
 
-    starts_containers = False
-
     def __init__(self, request: pytest.FixtureRequest) -> None:
         self.runtime = request.param
         self.root = request.getfixturevalue("tmp_path_factory").mktemp(self.runtime)
@@ -77,13 +69,13 @@ class FolderBench:
         return {each.assignment: each for each in outcomes}
 
     def inside(self, assignment: str, container: str, *command: str) -> str:
-        raise NothingRuns
+        raise NotImplementedError
 
     def first(self, assignment: str, container: str) -> str:
-        raise NothingRuns
+        raise NotImplementedError
 
     def machine(self, *command: str) -> str:
-        raise NothingRuns
+        raise NotImplementedError
 
     def reboot(self) -> None:
         """Do nothing, because this bench has no volatile state."""
@@ -91,8 +83,6 @@ class FolderBench:
 
 class PodmanBench:
     """Podman on a booted machine, using Quadlet files or plain systemd services."""
-
-    starts_containers = True
 
     def __init__(self, request: pytest.FixtureRequest, runtime: str) -> None:
         self.runtime = runtime

@@ -22,7 +22,7 @@ from gitmesh.core.model.declaration import AssignmentSpec, Declaration, MountSpe
 from gitmesh.host.apply.phases import ApplyResult
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.runtime_table import RUNTIMES
-from tests.host.runtimes.booted.benches import BENCHES, Bench, FolderBench, NothingRuns, bench_of
+from tests.host.runtimes.booted.benches import BENCHES, Bench, FolderBench, bench_of
 from tests.host.runtimes.booted.full_declaration import (
     ADDRESS,
     APP,
@@ -43,7 +43,7 @@ from tests.lab.network import MESH
 from tests.real import PROJECT
 
 NEED_NO_CONTAINER = ("test_everything_starts", "test_a_second_apply_does_nothing")
-"""Tests that pass without containers. For such a runtime, all others must raise `NothingRuns`."""
+"""The only tests for a runtime that starts no containers."""
 
 
 @dataclass
@@ -57,21 +57,19 @@ class Step:
         return self.bench.inside(assignment, container, *command)
 
 
-@pytest.fixture(
-    scope="module",
-    params=[
-        pytest.param(name, marks=() if BENCHES.get(name) is FolderBench else pytest.mark.real)
-        for name in RUNTIMES
-    ],
-)
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run each test on the runtimes that it applies to."""
+    in_folders = [name for name in RUNTIMES if BENCHES.get(name) is FolderBench]
+    runtimes = [pytest.param(name, marks=pytest.mark.real) for name in RUNTIMES if name not in in_folders]
+    if metafunc.function.__name__ in NEED_NO_CONTAINER:
+        # These come last, because pytest groups the tests of a machine by the parameter's position.
+        runtimes += map(pytest.param, in_folders)
+    metafunc.parametrize("bench", runtimes, indirect=True, scope="module")
+
+
+@pytest.fixture(scope="module")
 def bench(request: pytest.FixtureRequest) -> Bench:
     return bench_of(request.param)(request)
-
-
-@pytest.fixture(autouse=True)
-def _expected(request: pytest.FixtureRequest, bench: Bench) -> None:
-    if not bench.starts_containers and request.node.originalname not in NEED_NO_CONTAINER:
-        request.applymarker(pytest.mark.xfail(reason="it starts nothing", strict=True, raises=NothingRuns))
 
 
 # --- as declared ---------------------------------------------------------------------------------------
@@ -197,8 +195,6 @@ def test_stop_signal_and_timeout(applied: Step) -> None:
 
 
 def test_health_by_port_by_command_and_by_none(applied: Step) -> None:
-    if not applied.bench.starts_containers:
-        raise NothingRuns
     health = applied.bench.health
     assert health[f"{APP}/web"] == "healthy"
     assert health[f"{APP}/asked"] in ("starting", "healthy"), "no check: that it runs is what tells"
@@ -221,8 +217,6 @@ def lines(step: Step, name: str) -> list[str]:
     for _ in range(200):
         if path.exists() and path.read_text():
             return path.read_text().splitlines()
-        if not step.bench.starts_containers:
-            raise NothingRuns
         time.sleep(0.1)
     return []
 
@@ -300,7 +294,7 @@ def changed_declaration(image: str, hub: str) -> Declaration:
 
 @pytest.fixture(scope="module")
 def changed(applied: Step) -> Changed:
-    bench, before = applied.bench, ids(applied.bench) if applied.bench.starts_containers else {}
+    bench, before = applied.bench, ids(applied.bench)
     return Changed(bench, bench.apply(changed_declaration(bench.image, bench.hub), values(admin=2)), before)
 
 
@@ -341,23 +335,17 @@ def test_a_renamed_machine_is_known_by_its_earlier_name_too(changed: Changed) ->
 @pytest.mark.rule("G9")
 def test_c47_a_missing_folder_fails_its_container_alone(changed: Changed) -> None:
     failed = changed.outcomes[BROKEN].failed
-    if not changed.bench.starts_containers:
-        raise NothingRuns
     assert failed.keys() == {"container lacks"} and MISSING in failed["container lacks"]
     assert not (changed.bench.root / MISSING.lstrip("/")).exists()
 
 
 def test_missing_image_leaves_the_assignment_unchanged(changed: Changed) -> None:
-    if not changed.bench.starts_containers:
-        raise NothingRuns
     other = changed.outcomes[OTHER]
     assert other.failed.keys() == {"container web"} and (other.changed, other.stopped) == ((), ())
     assert "hellas.other.web" in ids(changed.bench)
 
 
 def test_an_image_comes_from_the_mirror_with_its_credential(changed: Changed) -> None:
-    if not changed.bench.starts_containers:
-        raise NothingRuns
     assert changed.outcomes[PULLED].failed == {}
     assert "hellas.pulled.tool" in ids(changed.bench)
     assert not changed.bench.machine("find", "/run/gitmesh/downloads", "-name", "*.json")
@@ -370,30 +358,25 @@ def test_an_image_comes_from_the_mirror_with_its_credential(changed: Changed) ->
 def spoilt(changed: Changed) -> Changed:
     """Apply after stopping a container and a timer, editing files and adding unmanaged resources."""
     bench = changed.bench
-    try:
-        for command in (
-            "systemctl stop hellas.app.asked.service hellas.app.nightly.job.timer",
-            f"podman run --detach --name hellas.theirs.web --label gitmesh.mesh=6 {bench.image} sleep inf",
-            "podman network create hellas.theirs",
-            "podman network rm --force hellas.other",
-            "sh -c 'echo [Service] >> $(ls /etc/*/*/hellas.app.bounded.* /usr/*/lib/*/*/*.bounded.*)'",
-            "sh -c 'printf \"[Service]\\nExecStart=sleep inf\" > /etc/systemd/system/hellas.theirs.service'",
-        ):
-            bench.machine(*shlex.split(command))
-    except NothingRuns:
-        pass
+    for command in (
+        "systemctl stop hellas.app.asked.service hellas.app.nightly.job.timer",
+        f"podman run --detach --name hellas.theirs.web --label gitmesh.mesh=6 {bench.image} sleep inf",
+        "podman network create hellas.theirs",
+        "podman network rm --force hellas.other",
+        "sh -c 'echo [Service] >> $(ls /etc/*/*/hellas.app.bounded.* /usr/*/lib/*/*/*.bounded.*)'",
+        "sh -c 'printf \"[Service]\\nExecStart=sleep inf\" > /etc/systemd/system/hellas.theirs.service'",
+    ):
+        bench.machine(*shlex.split(command))
     edited = bench.root / "var/lib/gitmesh/files/app@athens/web/srv/index.html"
     edited.chmod(0o644)
     edited.write_text("edited")
-    before = ids(bench) if bench.starts_containers else {}
+    before = ids(bench)
     return Changed(bench, bench.apply(changed_declaration(bench.image, bench.hub), values(admin=2)), before)
 
 
 @pytest.mark.rule("E3")
 def test_drift_is_repaired_and_reported(spoilt: Changed) -> None:
     app = spoilt.outcomes[APP]
-    if not spoilt.bench.starts_containers:
-        raise NothingRuns
     assert any(each.endswith("index.html") for each in app.drifted)
     assert set(app.started) == {"asked", "bounded", "web"}
     anew = {each for each in spoilt.anew() if each.startswith("hellas.app.")}
@@ -423,8 +406,6 @@ ExecStart=/bin/cp --archive /root/secrets/. /run/gitmesh/secrets
 
 def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
     bench = spoilt.bench
-    if not bench.starts_containers:
-        raise NothingRuns
     dropped_in = bench.root / "etc/systemd/system/gitmesh-boot.service.d/test.conf"
     for path, output in {dropped_in: _BOOT, bench.root / "etc/gitmesh/node.yaml": ""}.items():
         path.parent.mkdir(parents=True)
@@ -452,7 +433,7 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
 @pytest.fixture(scope="module")
 def renamed(spoilt: Changed) -> Changed:
     bench = spoilt.bench
-    before = ids(bench) if bench.starts_containers else {}
+    before = ids(bench)
     output = json.dumps(encode(changed_declaration(bench.image, bench.hub))).replace("@athens", "@corinth")
     given = values(admin=2).secrets.items()
     secrets = {id_.replace("@athens", "@corinth"): each for id_, each in given}
