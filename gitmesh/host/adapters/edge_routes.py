@@ -20,7 +20,7 @@ Routes = Mapping[str, Mapping[str, Json]]
 _ID_PREFIX = "gitmesh-"
 _NOT_FOUND_GROUP = "gitmesh_not_found"
 OWN_SERVER = "gitmesh"
-"""The server that is added if no server listens on all addresses."""
+"""The server that is added if no server listens on all addresses. A module may define it instead."""
 STREAM_CLOSE_DELAY = "stream_close_delay"
 """The setting for how long streams survive a reload, supported since Caddy 2.7."""
 CERTIFICATE = "gitmesh_certificate"
@@ -64,6 +64,8 @@ def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, r
     port = https_port(config)
     hosts = {name: [*_listen_addresses(each, port)] for name, each in _servers(config).items()}
     main_server = next((name for name, at in hosts.items() if any(map(_is_wildcard_address, at))), None)
+    if main_server is None and hosts.get(OWN_SERVER):
+        main_server = OWN_SERVER
     if main_server is None and routes:
         server: dict[str, Json] = {"listen": [f":{port}"]}
         if any(hosts.values()):
@@ -74,7 +76,7 @@ def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, r
         _create_object(config, "apps", "http", "servers")[OWN_SERVER] = server
     for name, found in _servers(config).items():
         suffix = "" if name == main_server else f".{name}"  # IDs must be unique
-        reached = not all(map(_is_loopback, hosts[name]))
+        reached = name == main_server or not all(map(_is_loopback, hosts[name]))
         ids = {owner: f"{_ID_PREFIX}{owner}{suffix}" for owner in routes if reached}
         before = found.get("routes") or []
         desired = {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}

@@ -522,3 +522,11 @@ def test_the_templates_caddy_counts_requests() -> None:
             connection.request("GET", "/metrics")
             counted = connection.getresponse().read()
     assert b"caddy_http_requests_total{" in counted
+
+
+def test_own_server_keeps_the_address_that_its_module_chose() -> None:
+    config = {"apps": {"http": {"servers": {"gitmesh": {"listen": ["127.0.0.13:443"]}}}}}
+    routed = with_routes(config, {"site": {"terminal": True}})
+    assert routed["apps"]["http"]["servers"] == {
+        "gitmesh": {"listen": ["127.0.0.13:443"], "routes": [{"@id": "gitmesh-site", "terminal": True}]}
+    }
