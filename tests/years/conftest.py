@@ -1,30 +1,46 @@
-"""Fixtures that build the initial mesh once per process and restore it for each test."""
+"""Fixtures that build the initial mesh once per process and format, and restore it for each test."""
 
 from __future__ import annotations
 
+import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from tests.in_process_git import in_process_git
 from tests.real import require
+from tests.world import World
 from tests.years.initial_mesh import create_snapshot
 from tests.years.year import YEARS, Year
 
 
 @pytest.fixture(scope="session")
-def year() -> Iterator[type[Year]]:
-    """The simulation class, bound to the initial snapshot."""
+def snapshot_of() -> Iterator[Callable[[str], World]]:
+    """A function that returns the initial snapshot in a release's format."""
     require(find_postgres(), "no PostgreSQL server is installed here (Debian: postgresql)")
+    require(shutil.which("rsync"), "rsync is not installed")
     with tempfile.TemporaryDirectory(prefix="gitmesh-year-") as name:
         Path(name).chmod(0o755)
-        with in_process_git():
-            begun = create_snapshot(Path(name))
-        yield type("Year", (Year,), {"begun": begun})
+        yield cache(lambda release: create_snapshot(Path(name, release), release))
+
+
+@pytest.fixture
+def release() -> str:
+    """The mesh's format. Tests override it with the mark `with_manual_moves`."""
+    return FORMAT_RELEASES[-1]
+
+
+@pytest.fixture
+def year(snapshot_of: Callable[[str], World], release: str) -> type[Year]:
+    """The simulation class, bound to the initial snapshot."""
+    with in_process_git():
+        return type("Year", (Year,), {"begun": snapshot_of(release)})
 
 
 @pytest.fixture

@@ -31,10 +31,10 @@ REQUIRES = {
 """An application's requirements, by original name."""
 
 
-def create_world(folder: Path) -> World:
-    """Commit two servers and two applications without deploying them."""
+def create_world(folder: Path, release: str) -> World:
+    """Commit two servers and two applications in the format of `release`, without deploying them."""
     world = World.begin(folder)
-    world.use_manual_moves()
+    world.edit("mesh.yaml", ["gitmesh"], release)
     shutil.rmtree(world.mesh / "assignments")
     for each in (world.mesh / "modules").iterdir():
         if each.name not in ("postgres", "gitmesh-vault"):
@@ -152,14 +152,14 @@ def initial_applications() -> list[TrackedApp]:
     ]
 
 
-def create_snapshot(folder: Path) -> World:
+def create_snapshot(folder: Path, release: str) -> World:
     """Run the mesh for a day with one item per application, and return a snapshot.
 
     Simulations restore it to the original path, one at a time, because deploys contain origin's path.
     """
     (folder / "lived/world").mkdir(parents=True)
     with Addresses().played() as addresses:
-        house = OperatedMesh(create_world(folder / "lived/world"), addresses, folder / "model")
+        house = OperatedMesh(create_world(folder / "lived/world", release), addresses, folder / "model")
         try:
             house.settle()
             assert {each["state"] for each in house.states().values()} == {"applied"}

@@ -9,7 +9,7 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,13 +23,19 @@ from gitmesh.app.demo_postgres import PostgresServer, find_postgres
 from gitmesh.app.nodes.access import Route
 from gitmesh.cli.main import cli
 from gitmesh.core.data.command_guard import GUARDED
+from gitmesh.core.model.transfer import Transfer
+from gitmesh.fsops import RootDir
+from gitmesh.host.data import fence
+from gitmesh.host.data.drivers import rsync
+from gitmesh.host.data.journal import VOLATILE
+from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.state import APPLIED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 from tests.cli.mesh_setup import apply_edit
 from tests.host.servers import ADDRESS, free_port
 from tests.world import DAY, NODES, World, git
-from tests.years.simulated_containers import PROGRAMS, Addresses, QuickPostgres
+from tests.years.simulated_containers import NODE_PROGRAMS, PROGRAMS, Addresses, QuickPostgres
 
 MAX_PULL_ROUNDS = 20
 MAX_FIXES = 9
@@ -78,6 +84,8 @@ class OperatedMesh:
     """Whether to prefer fixes that use `--fresh`."""
     _seen: dict[str, dict[str, str]] = field(default_factory=dict)
     _failing: set[str] = field(default_factory=set)
+    _fenced: dict[str, str] = field(default_factory=dict)
+    """The identity of each server that a transfer has stopped, by assignment."""
     _has_transfers: bool = False
 
     # --- Operator commands ---
@@ -110,7 +118,7 @@ class OperatedMesh:
                     raise
                 self.run(*given, *shlex.split(choice[1]), where=where)
             return
-        path = f"{PROGRAMS}:{find_postgres()}:{os.environ['PATH']}"
+        path = f"{PROGRAMS}:{NODE_PROGRAMS}:{find_postgres()}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "SERVERS": str(self._servers), "PYTHON": sys.executable}
         environment["ROOTS"] = str(self.world.root(VAULT).parent)
         result = subprocess.run(
@@ -316,7 +324,8 @@ class OperatedMesh:
     def pull(self, node: str) -> bool:
         """Pull and update the node's servers. Return whether more happened than accepting a deploy."""
         shown = self._shown(node)
-        pulled = self.world.pull(node)
+        with self._containers_of(node):
+            pulled = self.world.pull(node)
         self._failing = self._failing | {node} if pulled.failed else self._failing - {node}
         started = self._play(node, {each.assignment for each in pulled.outcomes if each.result != APPLIED})
         did = started or any(not each.startswith("accepted deploy ") for each in pulled.new)
@@ -325,13 +334,32 @@ class OperatedMesh:
 
     # --- PostgreSQL containers ---
 
+    @contextmanager
+    def _containers_of(self, node: str) -> Iterator[None]:
+        """Let the node's transfers stop its server and run programs in it, as systemd and podman would."""
+        write_fence = fence.stop_writers
+
+        def stop_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) -> None:
+            write_fence(root, transfer, writers)
+            for id_ in self.servers.keys() & writers:
+                self.servers.pop(id_).stop()
+                self._fenced[id_] = transfer.as_
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(fence, "stop_writers", stop_writers)
+            patch.setenv("PATH", f"{NODE_PROGRAMS}:{find_postgres()}", prepend=":")
+            patch.setenv("SERVERS", str(self._servers))
+            patch.setenv("node", node)
+            yield
+
     def _play(self, node: str, failed: set[str]) -> bool:
         """Start and stop servers as declared, skipping `failed` ones. Return whether any started."""
         root = self.world.root(node)
         described = {each.parent.name: each for each in root.glob("var/lib/gitmesh/files/*/postgres.json")}
         for id_ in [each for each in self.servers if each.endswith(f"@{node}") and each not in described]:
             self.servers.pop(id_).stop()
-        new = described.keys() - failed - self.servers.keys()
+        fenced = {id_ for id_, identity in self._fenced.items() if is_fenced(root, identity)}
+        new = described.keys() - failed - fenced - self.servers.keys()
         for id_ in new:
             self.servers[id_] = self._start(id_, root, json.loads(described[id_].read_bytes()))
         return bool(new)
@@ -370,9 +398,11 @@ class OperatedMesh:
         self._play(id_.partition("@")[2], set())
 
     def end(self) -> None:
-        """Stop the servers."""
+        """Stop the servers, and the daemons of unfinished transfers."""
         for each in self.servers.values():
             each.stop()
+        for home in self.world.folder.glob(f"nodes/*/{VOLATILE}/*/rsync"):
+            rsync.stop_daemon(home)
 
 
 def alternate_name(name: str) -> str:

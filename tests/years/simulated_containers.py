@@ -30,7 +30,9 @@ from gitmesh.trust.secret import Secret
 KEPT = "kept"
 """The name of the application's table and folder."""
 PROGRAMS = Path(__file__).parent / "programs"
-"""Fake ssh, rsync and podman programs for operator commands."""
+"""Fake ssh and rsync programs for operator commands."""
+NODE_PROGRAMS = PROGRAMS / "node"
+"""A fake podman. Nodes use the real rsync."""
 QUICK = ("fsync=off", "full_page_writes=off", "autovacuum=off", "max_connections=20", "shared_buffers=8MB")
 
 _Connection = pg8000.native.Connection

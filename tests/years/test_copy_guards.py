@@ -11,9 +11,9 @@ import pytest
 from tests.years.operated_mesh import StuckError
 from tests.years.test_older_copy import FILES, MOVE, PIN, PLACE, USUAL, node_path
 from tests.years.test_premature_confirmation import run_and_deploy, status_message
-from tests.years.year import Year
+from tests.years.year import Year, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
 
 
 @pytest.mark.parametrize("line", [MOVE, PLACE, PIN])

@@ -20,9 +20,9 @@ from tests.world import DAY, git
 from tests.years.initial_mesh import AppModule
 from tests.years.operated_mesh import StuckError
 from tests.years.simulated_containers import Application
-from tests.years.year import Year
+from tests.years.year import Year, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
 SECTION = "Recover newer secrets"
 
 

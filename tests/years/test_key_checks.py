@@ -28,9 +28,9 @@ from tests.years.test_full_restore import (
     secrets,
     status,
 )
-from tests.years.year import Year
+from tests.years.year import Year, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
 
 
 # --- Renames before the vault recovers the key ---

@@ -11,9 +11,9 @@ from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.pull.pull_result import PullResult
 from tests.world import World, git
-from tests.years.year import Year, copy
+from tests.years.year import Year, copy, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
 
 
 def run_and_deploy(lived: Year, line: str, *pulling: str) -> None:

@@ -9,9 +9,9 @@ import pytest
 from tests.world import git
 from tests.years.test_older_copy import USUAL, node_path
 from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
-from tests.years.year import Year, copy
+from tests.years.year import Year, copy, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8", "D5")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8", "D5"), with_manual_moves]
 WHAT = {"files": f"{USUAL} on athens", "database": "of postgres@sparta"}
 
 

@@ -18,6 +18,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from gitmesh.core.data.admission import ContentVerdict, classify_content
 from gitmesh.core.data.admission_types import DirectoryReason
+from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_2
 from gitmesh.deploy import publish
 from tests.in_process_git import in_process_git
 from tests.world import git
@@ -60,6 +61,7 @@ def _simulate(year: type[Year], number: int, *phases: Phase) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8", "D5", "D9")
+@pytest.mark.parametrize("release", [FORMAT_RELEASES[-1], V0_2])
 def test_thirty_days_with_twenty_acts_lose_nothing(year: type[Year]) -> None:
     with in_process_git():
         _simulate(type("Month", (year,), {"each_once": True, "left": 20, "days": 30}), SEED, Phase.generate)
@@ -92,6 +94,20 @@ def test_three_idle_years_need_no_maintenance(year: type[Year]) -> None:
                 assert files < MAX_REPO_FILES, f"{repo} has {files} files"
     finally:
         lived.teardown()
+
+
+@pytest.mark.real
+@pytest.mark.integration
+def test_directories_databases_and_servers_move_without_the_operator(lived: Year) -> None:
+    """Each action also checks the rows, files and keys of both applications."""
+    notes = lived.software[0]
+    lived.house.do = lambda why: pytest.fail(f"the move needs the operator: {why}")
+    lived.moves(who=0, to=0, days=1)
+    assert notes.id != "notes@athens"
+    lived.goes_to_another_server(who=0, days=1)
+    assert notes.server == "postgres@delphi"
+    lived.a_server_moves(which=0, days=1)
+    assert notes.server == "postgres@athens"
 
 
 @pytest.mark.real
