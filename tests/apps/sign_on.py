@@ -25,9 +25,9 @@ def open_session(provider: App, user: str = "admin") -> Browser:
 
 
 def post(browser: Browser, path: str, **fields: str) -> Response:
-    """Post fields to a Gitea with its CSRF token, whether or not a page offers such a form."""
+    """Post fields to a Gitea, whether or not a page offers such a form."""
+    # Gitea 1.26 and later have no CSRF token.
     token = browser.get("/user/settings").text.partition('name="_csrf" value="')[2].partition('"')[0]
-    assert token
     return browser.post(path, data={"_csrf": token, **fields})
 
 

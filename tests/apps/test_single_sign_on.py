@@ -219,7 +219,11 @@ def test_client_is_removed_with_its_requirement(site: Site, provider: App) -> No
     site.deploy("Disconnect Gitea")
     clients = query(provider, "SELECT client_id FROM oauth2_application ORDER BY client_id")
     assert clients == [f"gitmesh-app-miniflux_{SECOND_NODE}", "gitmesh-routes"]
-    assert "/user/oauth2/sso" not in checked(App(site, "gitea").browser().get("/user/login")).text
+    browser = App(site, "gitea").browser()
+    for source in ("sso", "sso-disconnected"):
+        assert not browser.get(f"/user/oauth2/{source}", allow_redirects=False).ok
+    _, login = browse(site, MEMBER, BOARD, f"https://gitea.{DOMAIN}/user/login")
+    assert "Password" in login["visible"] and "sso" not in login["visible"]
 
 
 def test_external_provider_serves_applications_and_routes(site: Site) -> None:
@@ -234,6 +238,7 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
         gitmesh set board@{NODE} web.groups '[timelords]'
     """)
     site.deploy("Switch to the external provider")
+    assert 'value="group:family"' in open_session(App(site, "gitea")).get("/-/admin/auths/1").text
     restrict_gitea(site, "timelords")
     member, outsider = Browser(site, BOARD), Browser(site, BOARD)
     assert outsider.submit(outsider.get("/"), user="rtyler", password="rtyler").status_code == 403

@@ -4,7 +4,7 @@
 # machine's processes sees it; so it gets one that counts for a moment, and then the vault's by its own API.
 set -euo pipefail
 
-name=admin
+name='admin'
 unfinished=/etc/gitea/first-start
 server=http://127.0.0.1:3000/api
 
@@ -17,9 +17,11 @@ quoted() {
 
 users() { gitea admin user list "$@" | sed -n 's/^[0-9][0-9]* *\([^ ]*\) .*/\1/p'; }
 
-# Single sign-on is configured last, because that needs an administrator.
+# Gitea must start even if single sign-on cannot be configured.
 finish() {
-    if [ -d /run/secrets/sso ] || [ -e /etc/gitea/sso-applied ]; then exec /opt/mesh/sign-on; fi
+    if [ -d /run/secrets/sso ] || [ -e /etc/gitea/sso-applied ]; then
+        /opt/mesh/sign-on || echo 'single sign-on could not be configured; restart Gitea to try again' >&2
+    fi
     exit 0
 }
 

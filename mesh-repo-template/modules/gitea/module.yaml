@@ -41,6 +41,7 @@ containers:
       GITEA__server__SSH_DOMAIN: '${machine:public}'
       GITEA__server__SSH_PORT: '${ssh:port}'
       GITEA__server__SSH_LISTEN_PORT: '2222'
+      GITEA__server__LFS_START_SERVER: 'true'
       GITEA__security__INSTALL_LOCK: 'true'
       GITEA__security__SECRET_KEY__FILE: {file: '${key:value}'}
       GITEA__security__INTERNAL_TOKEN__FILE: {file: '${internal:value}'}
@@ -55,6 +56,9 @@ containers:
     files:
       /opt/mesh/entrypoint: {from: entrypoint.sh, mode: '0555'}
       /opt/mesh/provision: {from: provision.sh, mode: '0555'}
+      # See sign-on.sh.
+      /opt/gitea/custom/templates/custom/body_outer_pre.tmpl: |
+        <style>a[href*="/oauth2/sso-disconnected"] { display: none !important }</style>
     mounts:
       /var/lib/gitea: data
       /etc/gitea: config

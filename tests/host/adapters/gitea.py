@@ -46,17 +46,14 @@ class Gitea:
             "/opt/bin/gitea": _GITEA,
             "/opt/mesh/first-start": (module / "first-start.sh").read_text(),
             "/opt/mesh/provision": (module / "provision.sh").read_text(),
+            "/opt/mesh/sign-on": (module / "sign-on.sh").read_text(),
         }.items():
             written = folder / Path(path).name
             written.write_text(text)
             written.chmod(0o755)
             self._mounts[written] = path
-        secret = folder / "run/gitmesh/secrets/gitea@athens/admin"
-        secret.parent.mkdir(parents=True)
-        secret.write_text(admin)
-        secret.chmod(0o400)
-        os.chown(secret, 1001, 1001)
-        self._mounts[secret] = "/run/secrets/admin"
+        self._secrets = folder / "run/gitmesh/secrets/gitea@athens"
+        self.mount_secret("admin", admin)
         self._kept = {folder / "data": "/var/lib/gitea", folder / "config": "/etc/gitea"}
         for each in self._kept:
             each.mkdir()
@@ -64,6 +61,15 @@ class Gitea:
         for path in (*self._kept, folder / "config/app.ini"):
             os.chown(path, 1001, 1001)
         self._started = 0
+
+    def mount_secret(self, name: str, value: str) -> None:
+        """Give the containers that start from now on the file /run/secrets/NAME."""
+        secret = self._secrets / name
+        secret.parent.mkdir(parents=True, exist_ok=True)
+        secret.write_text(value)
+        secret.chmod(0o400)
+        os.chown(secret, 1001, 1001)
+        self._mounts[secret] = f"/run/secrets/{name}"
 
     def start(self, *program: str) -> str:
         """Start a container that runs `program` and return its name."""

@@ -14,6 +14,7 @@ PAGE = """return {
     url: location.href,
     status: performance.getEntriesByType("navigation")[0].responseStatus,
     text: document.body.textContent,
+    visible: document.body.innerText,
 }"""
 
 user, first, *others = sys.argv[1:]
