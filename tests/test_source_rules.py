@@ -29,6 +29,7 @@ MAY_WRITE: Mapping[str, str] = {
     "gitmesh.fsops": "every durable write",
     "gitmesh.app.demo_mesh": "the demo's own temporary folder",
     "gitmesh.app.demo_postgres": "the demo's own temporary folder",
+    "gitmesh.app.demo_services": "the demo's own temporary folder",
     "gitmesh.app.overview.write": "generated pages, which the next build replaces",
     "gitmesh.cli.output.job_summary": "the summary of a job, which GitHub's runner makes and reads",
     "gitmesh.repo.git.merge": "the three sides of a merge, in its own temporary folder",

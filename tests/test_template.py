@@ -115,7 +115,6 @@ def test_template_is_refused_without_a_required_provider(left_out: str) -> None:
 
 @pytest.mark.rule("B10")
 def test_three_refusals_are_reported_together() -> None:
-    """The demo starts with these refusals."""
     files = template() | {
         "assignments/athens/gitea.yaml": b"# the team's forge; ask Ada before moving it\n",
         "assignments/delphi/gitmesh-vault.yaml": b"",

@@ -38,6 +38,11 @@ def find_postgres() -> Path | None:
     return None if on_path is None else Path(on_path).resolve().parent
 
 
+def server_can_enter(folder: Path) -> bool:
+    """Return whether the server's user can enter `folder`. Under root, that excludes root's home."""
+    return subprocess.run(["test", "-x", folder], **_process_options(), check=False).returncode == 0
+
+
 class PostgresServer:
     """A context manager that runs PostgreSQL on one address and port, with the superuser `postgres`.
 
@@ -155,13 +160,11 @@ def _process_options() -> dict[str, Any]:
 
 
 def _server_user() -> fsops.Owner | None:
-    """Return the UID and GID of `postgres` under root, which PostgreSQL refuses to run as. Otherwise None."""
+    """Return the UID and GID to use instead of root, which PostgreSQL refuses to run as. Otherwise None."""
     if os.geteuid() != 0:
         return None
     try:
-        postgres = pwd.getpwnam("postgres")
-    except KeyError:
-        raise PostgresStartError(
-            "PostgreSQL cannot run as root, and the user `postgres` does not exist"
-        ) from None
-    return postgres.pw_uid, postgres.pw_gid
+        user = pwd.getpwnam("postgres")
+    except KeyError:  # only a distribution's package creates that user
+        user = pwd.getpwnam("nobody")
+    return user.pw_uid, user.pw_gid
