@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ['3.11', '3.12', '3.13']
+        python: ['3.11', '3.12', '3.13', '3.14', '3.15']
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -53,3 +53,22 @@ jobs:
         run: ./dev lint && ./dev test
       - name: Demo
         run: ./dev demo
+
+  data:
+    name: Automatic moves and restores
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    # In a container the tests run as root, which they need to preserve file owners.
+    container:
+      image: debian:12
+      options: --init
+    steps:
+      - name: Install git and Python
+        run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git python3
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Move and restore
+        env:
+          GITMESH_REQUIRE_REAL: '1' # fail instead of skipping if a program is missing
+        run: ./dev test tests/years/test_automatic_moves.py tests/cli/commands/test_restore_point.py

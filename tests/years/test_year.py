@@ -97,20 +97,6 @@ def test_three_idle_years_need_no_maintenance(year: type[Year]) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.integration
-def test_directories_databases_and_servers_move_without_the_operator(lived: Year) -> None:
-    """Each action also checks the rows, files and keys of both applications."""
-    notes = lived.software[0]
-    lived.house.do = lambda why: pytest.fail(f"the move needs the operator: {why}")
-    lived.moves(who=0, to=0, days=1)
-    assert notes.id != "notes@athens"
-    lived.goes_to_another_server(who=0, days=1)
-    assert notes.server == "postgres@delphi"
-    lived.a_server_moves(which=0, days=1)
-    assert notes.server == "postgres@athens"
-
-
-@pytest.mark.real
 def test_fresh_start_preserves_the_old_data(lived: Year) -> None:
     """The random simulation never abandons data, so it does not cover this fix."""
     before = lived.software[1]
