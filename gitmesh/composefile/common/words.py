@@ -10,10 +10,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from ryaml import loads  # type: ignore[attr-defined]  # its stubs export nothing
+from gitmesh.repo.yaml.document import load_bundled
 
 # Every `gitmesh check` loads this file, and the strict reader would add a tenth to its run time.
-_DATA: Any = loads((Path(__file__).parent / "words.yaml").read_text("utf-8"))
+_DATA: Any = load_bundled((Path(__file__).parent / "words.yaml").read_text("utf-8"))
 WORD_LISTS = {key: frozenset(each) for key, each in _DATA.items() if isinstance(each, list)}
 """The word lists in `words.yaml`."""
 NON_HTTP_PORTS = {int(number): name for number, name in _DATA["ports"].items()}

@@ -1,6 +1,6 @@
-"""Detect invalid or ambiguous YAML 1.2 that both ruamel and ryaml accept.
+"""Detect invalid or ambiguous YAML 1.2 that ruamel accepts.
 
-These are the invalid cases of the YAML test suite that neither parser rejects.
+This covers invalid cases of the YAML test suite, and syntax that parsers derived from libyaml reject.
 """
 
 from __future__ import annotations
@@ -13,6 +13,9 @@ from gitmesh.repo.yaml.parse import YamlNode, YamlProblem
 
 _HEADER_COMMENT = re.compile(r"[|>][-+0-9]*#")
 _TAB_INDENT = re.compile(r"^ *\t[ \t]*(?=[^\s])", re.MULTILINE)
+_FLOW_COLON = re.compile(r":[,?\[\]{}]")
+_BLOCK_STARTS_WITH_TAB = re.compile(r"[|>][-+]?(?: .*)?\r?\n(?: *\r?\n)* *\t")
+_UNINDENTED_LINE = re.compile(r"\n[^ \r\n]")
 _CLOSING = re.compile(r"[\]}]+,?[ \t\r]*(?:#.*)?")
 
 
@@ -43,6 +46,19 @@ def _check_node(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]
         yield YamlProblem("syntax", "this text looks like a YAML indicator", node.start, node.end, "quote it")
     if node.style in ("|", ">"):
         yield from _check_block_scalar(text, node)
+    if node.flow:
+        yield from _check_flow_colons(text, node)
+
+
+def _check_flow_colons(text: str, collection: YamlNode) -> Iterator[YamlProblem]:
+    """Yield problems for colons in brackets that could be text or end a key, as in `[::1]` and `{a:}`."""
+    for child in collection.children():
+        if not child.plain or child.empty:
+            continue
+        colon = _FLOW_COLON.search(text, child.start, child.end + 2)
+        if child.value.startswith(":") or (colon and colon.start() <= child.end):
+            answer = "quote the text, or add a space after a colon that ends a key"
+            yield YamlProblem("syntax", "this colon is ambiguous in brackets", child.start, child.end, answer)
 
 
 def _check_continuation_lines(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
@@ -63,6 +79,11 @@ def _check_block_scalar(text: str, node: YamlNode) -> Iterator[YamlProblem]:
     """Yield problems for an unspaced header comment, over-indented blank lines, or spaces at end of file."""
     if _HEADER_COMMENT.match(text, node.start):
         yield _unspaced_comment_problem(text.index("#", node.start))
+    if tab := _BLOCK_STARTS_WITH_TAB.match(text, node.start):
+        yield YamlProblem("syntax", "a block cannot start with a tab", tab.end() - 1, tab.end(), "use spaces")
+    if unindented := _UNINDENTED_LINE.search(text, node.start, node.end):
+        end = unindented.end()
+        yield YamlProblem("syntax", "the block's text is not indented", end - 1, end, "indent it")
     deepest = 0
     position = text.find("\n", node.start) + 1
     for line in text[position:].split("\n") if position else ():

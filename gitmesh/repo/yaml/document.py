@@ -1,19 +1,15 @@
 """Read strict YAML into JSON values, and map key paths back to lines and columns.
 
-ryaml, the fast reader, is 100 times faster and handles text that cheap checks find unambiguous. Other text
-goes to the slow reader, `repo.yaml.parse`, which locates problems. Its value is accepted only if ryaml
-agrees.
+The slow reader, `repo.yaml.parse`, defines the result and locates problems. ryaml, the fast reader, is
+optional. It is 100 times faster, and handles text that cheap checks find unambiguous.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterator
 from functools import lru_cache
 from typing import TYPE_CHECKING
-
-import ryaml
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import (
@@ -41,18 +37,20 @@ from gitmesh.repo.yaml.strict import (
     WORDS,
     ambiguous,
     format_keys,
-    strictly_equal,
 )
 from gitmesh.repo.yaml.validate import check
 
-__all__ = ["check", "locate", "read"]
+__all__ = ["check", "load_bundled", "locate", "read"]
 
 if TYPE_CHECKING:
     from gitmesh.repo.yaml.parse import Document, YamlNode, YamlProblem
 
     _Entry = tuple[YamlNode, YamlNode]
 
-_load = ryaml.loads  # type: ignore[attr-defined]  # ryaml's own stubs do not re-export it
+try:
+    from ryaml import loads as _load_fast
+except ImportError:
+    _load_fast = None
 
 
 class _NeedsSlowReaderError(Exception):
@@ -75,9 +73,9 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
         text = blob.decode("utf-8").removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         return None, [_invalid_utf8_refusal(file, blob, error.start)]
-    if is_safe_for_fast_reader(text):
+    if _load_fast is not None and is_safe_for_fast_reader(text):
         try:
-            value = _load(text)
+            value = _load_fast(text)
             _check_fast_result(value)
         except _TooManyNodesError:
             return None, [_too_large_refusal(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
@@ -86,6 +84,15 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
         else:
             return value, []
     return _read_slowly(file, text)
+
+
+def load_bundled(text: str) -> Json:
+    """Return the value of YAML that ships with gitmesh, and therefore needs no checks."""
+    if _load_fast is not None:
+        return _load_fast(text)
+    value, refusals = _read_slowly("bundled file", text)
+    assert not refusals
+    return value
 
 
 def _check_fast_result(value: Json) -> None:
@@ -149,34 +156,7 @@ def _read_slowly(file: str, text: str) -> tuple[Json, list[Refusal]]:
     for problem in document.problems:
         reading.problem(problem)
     value = None if document.root is None else reading.value(document.root, ())
-    if not refusals:
-        refusals += _cross_check_with_ryaml(file, text, value)
     return (None, refusals) if refusals else (value, [])
-
-
-def _cross_check_with_ryaml(file: str, text: str, value: Json) -> Iterator[Refusal]:
-    """Refuse `text` if ryaml rejects it or differs: ruamel accepts 14 of the YAML suite's 94 bad cases."""
-    try:
-        other = _load(text)
-    except ValueError as error:
-        where = re.search(r"at line ([0-9]+) column ([0-9]+)", str(error))
-        line, column = (int(where[1]), int(where[2])) if where else (1, 1)
-        yield Refusal(
-            Code.YAML_SYNTAX,
-            file,
-            "the file is not valid YAML 1.2",
-            At(file, span=Span(line, column, line, column + 1)),
-            answers=(Fix("simplify the syntax: indent with spaces and quote text"),),
-        )
-        return
-    if not strictly_equal(other, value):
-        yield Refusal(
-            Code.YAML_SYNTAX,
-            file,
-            "the file is ambiguous: two YAML parsers read different values from it",
-            At(file, span=Span(1, 1, 1, 1)),
-            answers=(Fix("simplify the syntax: quote text and keep it on one line"),),
-        )
 
 
 class _ValueBuilder:

@@ -30,6 +30,7 @@ def with_typography_problems(text: str, document: Document) -> Document:
     """
     if _ANY.search(text) is None:
         return document
+    original = document
     if document.problems:
         meant = parse(text.translate(_PLAIN))
         if meant.problems:
@@ -38,6 +39,8 @@ def with_typography_problems(text: str, document: Document) -> Document:
     found: dict[str, list[int]] = {}
     for index in _misplaced_offsets(text, document):
         found.setdefault(PASTED[text[index]], []).append(index)
+    if not found:
+        return original  # the replacements do not explain its problems, if it has any
     ends = {node.start: node.end - 1 for node in _nonempty_scalars(document)}
     document.problems += [_typography_problem(text, indexes, ends) for indexes in found.values()]
     return document

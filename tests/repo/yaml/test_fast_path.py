@@ -8,6 +8,7 @@ import tomllib
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
+from unittest import mock
 
 import pytest
 from hypothesis import example, given, settings
@@ -18,18 +19,34 @@ from gitmesh.repo.yaml import document, fast_path
 from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.real import EXAMPLE_MESH, PROJECT, shared
-from tests.repo.yaml.helpers import read_slowly, value_of
+from tests.repo.yaml.helpers import value_of
 from tests.template import TEMPLATE
 
 
 def assert_readers_agree(text: str) -> None:
-    """Assert that `read` gives the same result as the slow reader."""
+    """Assert that `read` gives the same result with and without ryaml."""
     if re.search(fast_path._DOUBTFUL, text):
         assert fast_path._may_be_ambiguous(text)
     value, refusals = document.read("f.yaml", text.encode("utf-8", "surrogatepass"))
-    slow_value, slow_refusals = read_slowly(text.removeprefix("\ufeff"))
+    with mock.patch.object(document, "_load_fast", None):
+        slow_value, slow_refusals = document.read("f.yaml", text.encode("utf-8", "surrogatepass"))
     assert strictly_equal(value, slow_value)
-    assert bool(refusals) == bool(slow_refusals)
+    assert refusals == slow_refusals
+    if not refusals:
+        assert strictly_equal(value, pytest.importorskip("ryaml").loads(text.removeprefix("\ufeff")))
+
+
+@pytest.mark.parametrize("text", ["a: [::1]", "a: {b:}", "a: |\n \tb", "--- >\nb", 'a: "b”', "a: b\n\xa0c"])
+def test_disputed_syntax_is_refused_without_ryaml(monkeypatch, text):
+    monkeypatch.setattr(document, "_load_fast", None)
+    assert [each.code for each in document.read("f.yaml", text.encode())[1]] == ["yaml-syntax"]
+
+
+def test_bundled_word_lists_are_the_same_without_ryaml(monkeypatch):
+    text = (PROJECT / "gitmesh/composefile/common/words.yaml").read_text()
+    expected = pytest.importorskip("ryaml").loads(text)
+    monkeypatch.setattr(document, "_load_fast", None)
+    assert strictly_equal(document.load_bundled(text), expected)
 
 
 @pytest.mark.parametrize("folder", ["compose", "example-mesh"])
