@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from hashlib import sha256
 from pathlib import Path
 
 from gitmesh.app.nodes.install import PACKAGES, USERSPACE_WIREGUARD
-from gitmesh.app.nodes.own_wheel import build_constraints
+from gitmesh.build_info import LOCK_FILE
 from tests.lab.enclosure import PATH
 from tests.lab.machine import Machine
 from tests.real import PROJECT, require
 
 CACHE = PROJECT / ".venv/bare"
 _WANTED = (*PACKAGES, USERSPACE_WIREGUARD)
-_OFFERED = sha256(" ".join(_WANTED).encode() + build_constraints()).hexdigest()[:12]
+# pip would evaluate the markers for this Python instead of the machine's, so offer every package.
+_LOCKED = re.sub(rb" ;.*(?= \\)", b"", (PROJECT / LOCK_FILE).read_bytes())
+_OFFERED = sha256(" ".join(_WANTED).encode() + _LOCKED).hexdigest()[:12]
 _PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
 
-# Lab machines need runc because they cannot run podman's default, crun. The redis client needs async-timeout
-# only on Debian 12's Python.
+# Lab machines need runc because they cannot run podman's default, crun.
 _FETCH = """\
 set -eu
 offered=$1 python=$2 release=$3 version=$4
@@ -36,7 +38,7 @@ fi
 test ! -e "$offered" || exit 0
 rm -rf new && mkdir -p new/debs/partial new/lists/partial
 "$python" -m pip download --quiet --no-deps --only-binary=:all: --python-version="$version" -d new/wheels \\
-    -r /dev/stdin async-timeout
+    -r /dev/stdin
 apt() {
     apt-get -qq -o "Dir::Etc::sourcelist=$PWD/root/etc/apt/sources.list" -o Dir::Etc::sourceparts=/dev/null \\
         -o "Dir::State::lists=$PWD/new/lists" -o "Dir::State::status=$PWD/root/var/lib/dpkg/status" \\
@@ -61,7 +63,7 @@ def bare_debian(release: str) -> Path:
     (CACHE / release).mkdir(parents=True, exist_ok=True)
     result = subprocess.run(
         ["sh", "-c", _FETCH, "sh", _OFFERED, sys.executable, release, _PYTHONS[release], *_WANTED],
-        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=build_constraints(), capture_output=True,
+        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=_LOCKED, capture_output=True,
     )  # fmt: skip
     require(result.returncode == 0, f"no bare Debian could be made: {result.stderr.decode().strip()}")
     return CACHE / release / "root"

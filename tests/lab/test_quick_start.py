@@ -1,8 +1,8 @@
 """Run the README's quick start, from Debian without Python, git or podman to Gitea's sign-in.
 
-Gitea and Caddy come from conda-forge, and pebble issues the certificates. The laptop already has gitmesh,
-with modules that use the lab's registry and authority. The servers run Debian 12 and 13 with unmodified
-timers, and each machine is in a separate network. The tests share state and run in order.
+Gitea and Caddy come from conda-forge, and pebble issues the certificates. The laptop has a gitmesh wheel on
+the newest Python, with modules that use the lab's registry and authority. The servers run Debian 12 and 13
+with unmodified timers, and each machine is in a separate network. The tests share state and run in order.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from tests.lab.registry import Registry
 from tests.lab.software import quick_start_images
 from tests.real import PROJECT, require
 from tests.recipe_runner import recipes, sections
+from tests.wheel import installed_wheel
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
@@ -90,7 +91,11 @@ def boot_machines(folder: Path, spares: Sequence[str] = ()) -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+    with installed_wheel() as prefix, boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+        modules = next(prefix.glob("lib/*/site-packages/gitmesh/_assets/mesh-repo-template/modules"))
+        made[LAPTOP].run("mount", "--bind", "/root/modules", str(modules))
+        made[LAPTOP].run("ln", "-sf", str(prefix / "bin/gitmesh"), "/usr/local/bin/gitmesh")
+        assert made[LAPTOP].shell('readlink "$(command -v gitmesh)"').startswith(str(prefix))
         yield made
 
 

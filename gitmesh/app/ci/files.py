@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.nodes.own_wheel import WHEEL, build_constraints, build_wheel
+from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
 
 TEMPLATES = Path(__file__).parent / "templates"
 _CHECK_TEMPLATES = {
@@ -24,8 +23,8 @@ _DEPLOY_TEMPLATES = {
     "github": {".github/workflows/deploy.yml": "github-deploy.yml"},
     "gitlab": {".gitlab/deploy.yml": "gitlab-deploy.yml"},
 }
-_IMAGE = f"docker.io/library/python:3.{sys.version_info.minor}"
-"""An image with git and the Python version that the pinned dependencies are known to support."""
+_IMAGE = "docker.io/library/python:3.14"
+"""An image with git, and the newest Python that has the fast YAML reader."""
 
 
 class CiFiles(Struct, frozen=True):
@@ -52,11 +51,11 @@ def ci_files(kind: str, *, deploy: bool = False) -> CiFiles:
     templates = {f".{kind}/check.sh": "check.sh"} | _CHECK_TEMPLATES[kind]
     templates |= _DEPLOY_TEMPLATES[kind] if deploy else {}
     files = {path: _render_template(name, kind) for path, name in templates.items()}
-    files[f".{kind}/{WHEEL}"] = build_wheel()
+    wheel_path = f".{kind}/{WHEEL}"
+    files[wheel_path] = build_wheel()
     # GitHub workflows from 0.2.0 install this file too.
-    files[f".{kind}/requirements.txt"] = (
-        f"# The gitmesh that CI installs. `gitmesh forge setup` updates this file.\n./.{kind}/{WHEEL}\n"
-    ).encode() + build_constraints()
+    heading = b"# The gitmesh that CI installs. `gitmesh forge setup` updates this file.\n"
+    files[f".{kind}/requirements.txt"] = heading + build_requirements(wheel_path, files[wheel_path])
     return CiFiles(files, "check / check (pull_request)" if kind in ("gitea", "forgejo") else "check")
 
 

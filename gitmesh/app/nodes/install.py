@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from hashlib import sha256
 
 from msgspec import Struct
@@ -15,7 +16,7 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import HERE
-from gitmesh.app.nodes.own_wheel import WHEEL, build_constraints, build_wheel
+from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.format_versions import release_numbers
@@ -175,7 +176,7 @@ def refuse_obstacles(obstacles: Sequence[Obstacle]) -> None:
 def installation_steps(survey: Survey) -> Iterator[ShellStep]:
     """Yield the steps that install missing packages and, if needed, this version of gitmesh.
 
-    The machine's own pip downloads the dependencies, so the wheels match its Python.
+    The machine's own pip downloads the locked dependencies, so the wheels match its Python.
     """
     host = survey.host
     if missing := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
@@ -196,21 +197,21 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         f"rm -f {_INSTALLED_DIGEST} {VENV}/*.whl" if survey.release() else f"python3 -m venv --clear {VENV}"
     )
     between_pulls = f"flock /{HOME} " if survey.release() and survey.one("root") else ""
+    wheel = cache(build_wheel)
     yield ShellStep(
         host,
         f"{prepare}\ncat > {VENV}/{WHEEL}",
-        build_wheel,
+        wheel,
         "Copy this version of gitmesh to the machine and install it.",
     )
     yield ShellStep(
         host,
-        f"cd {VENV} && cat > constraints.txt\n"
-        f"{between_pulls}bin/pip install --quiet --no-input --force-reinstall --only-binary=:all: "
-        f"-c constraints.txt ./{WHEEL}\n"
+        f"cd {VENV} && cat > requirements.txt\n"
+        f"{between_pulls}bin/pip install --quiet --no-input --force-reinstall -r requirements.txt\n"
         f"sha256sum {WHEEL} | cut -c-64 > {_INSTALLED_DIGEST}\n"
         # Link last, so that a gitmesh on PATH is always completely installed.
         f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
-        build_constraints,
+        lambda: build_requirements(WHEEL, wheel()),
     )
     if survey.one("root"):
         # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status

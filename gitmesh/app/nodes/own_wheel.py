@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import io
-import re
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator
 from hashlib import sha256
-from importlib.metadata import PackageNotFoundError, distribution
+from importlib.metadata import distribution
 from pathlib import Path
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 import gitmesh
 from gitmesh.assets import ASSETS, asset
+from gitmesh.build_info import COMMIT_FILE, IMPORT_ROOT, LOCK_FILE, read_commit
 
 WHEEL = f"gitmesh-{gitmesh.__version__}-py3-none-any.whl"
 _DIST_INFO = f"gitmesh-{gitmesh.__version__}.dist-info"
@@ -42,32 +42,21 @@ def _wheel_files() -> Iterator[tuple[str, bytes, int]]:
     for prefix, folder in folders.items():
         for file in sorted(folder.rglob("*")):
             path = file.relative_to(folder)
+            if f"{prefix}/{path}" == COMMIT_FILE:
+                continue
             if file.is_file() and not {"__pycache__", "_assets"}.intersection(path.parts):
                 mode = 0o100755 if file.stat().st_mode & 0o100 else 0o100644  # independent of the umask
                 yield f"{prefix}/{path.as_posix()}", file.read_bytes(), mode
+    yield COMMIT_FILE, read_commit().encode(), 0o100644
     for name in ("METADATA", "entry_points.txt"):
         yield f"{_DIST_INFO}/{name}", (distribution("gitmesh").read_text(name) or "").encode(), 0o100644
     yield f"{_DIST_INFO}/WHEEL", _TAGS, 0o100644
 
 
-def build_constraints() -> bytes:
-    """Return a pip constraints file that pins all dependencies to the locally installed versions."""
-    versions: dict[str, str] = {}
-    waiting = list(_required_by("gitmesh"))
-    while waiting:
-        name = waiting.pop()
-        if name in versions:
-            continue
-        try:
-            versions[name] = distribution(name).version
-        except PackageNotFoundError:  # only required on another platform or Python version
-            continue
-        waiting += _required_by(name)
-    return "".join(f"{name}=={version}\n" for name, version in sorted(versions.items())).encode()
+def build_requirements(path: str, wheel: bytes) -> bytes:
+    """Return a pip requirements file for `wheel`, stored at the relative `path`, and the locked dependencies.
 
-
-def _required_by(name: str) -> Iterator[str]:
-    """Yield the normalised names of a distribution's direct dependencies, excluding extras."""
-    for requirement in distribution(name).requires or ():
-        if not re.search(r"\bextra\s*==", requirement):
-            yield re.sub(r"[_.]", "-", re.split(r"[^\w.-]", requirement)[0]).lower()
+    The hashes make pip refuse any other file.
+    """
+    own_lines = f"--only-binary :all:\n./{path} --hash=sha256:{sha256(wheel).hexdigest()}\n"
+    return own_lines.encode() + (IMPORT_ROOT / LOCK_FILE).read_bytes()

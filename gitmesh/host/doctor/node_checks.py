@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import shlex
 import shutil
 import tempfile
@@ -10,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from gitmesh import __version__, fsops
+from gitmesh.build_info import read_commit
 from gitmesh.fsops import RootDir
 from gitmesh.host.doctor.examine import Check, DoctorContext, Finding, ok, problem_finding, warning_finding
 from gitmesh.host.node.clock import clock_ahead_hint, clock_behind_message
@@ -190,6 +192,11 @@ def check_accepted(context: DoctorContext) -> Iterator[Finding]:
         yield ok("declaration", f"deploy {deploy['seq']}, valid for {left // _DAY} more days")
 
 
+def describe_build(context: DoctorContext) -> Iterator[Finding]:
+    """Report the source commit, because many builds share one version number."""
+    yield ok("build", f"gitmesh {__version__}, commit {read_commit()}, Python {platform.python_version()}")
+
+
 def check_release(context: DoctorContext) -> Iterator[Finding]:
     """Check that the running gitmesh version is the declared version."""
     declaration = context.declaration()
@@ -244,5 +251,6 @@ CHECKS: Mapping[str, Check] = {
     "name": check_name,
     "declaration": check_accepted,
     "release": check_release,
+    "build": describe_build,
     "vault": check_vault,
 }

@@ -21,7 +21,7 @@ from click.testing import Result
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes import preflight
-from gitmesh.app.nodes.own_wheel import WHEEL, build_constraints, build_wheel
+from gitmesh.app.nodes.own_wheel import WHEEL, build_wheel
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.trust.root import open_root
 from tests.cli.mesh_setup import gitmesh
@@ -274,5 +274,3 @@ def test_wheel_is_complete_and_can_rebuild_itself(tmp_path: Path) -> None:
         [sys.executable, "-c", again], cwd=tmp_path, capture_output=True, text=True
     ).stdout
     assert output == f"{tmp_path}/gitmesh/app/nodes/own_wheel.py {len(names)}\n"
-    pinned = {each.partition("==")[0] for each in build_constraints().decode().splitlines()}
-    assert {"pynacl", "cffi", "ruamel-yaml"} <= pinned and not {"gitmesh", "pytest"} & pinned
