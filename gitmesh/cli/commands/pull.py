@@ -106,7 +106,8 @@ def _upgrade(root: Path, name: str, form: str) -> None:
 
 def _switch_release(root: Path, result: PullResult, now: int) -> None:
     """Switch future pulls to the gitmesh release that the deployment specifies. Exit with 1 on failure."""
-    from gitmesh.host.pull.release import BrokenReleaseError, switch_release
+    from gitmesh.host.pull.release import switch_release
+    from gitmesh.host.pull.release_install import BrokenReleaseError
 
     # Standard error reaches the journal without corrupting JSON output.
     try:

@@ -11,7 +11,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,7 +22,13 @@ from gitmesh.core.model import codec
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import SERVICE, UNITS, enable_units, install_units, program_in
 from gitmesh.host.node.home import HOME, DamagedStateError
-from gitmesh.host.node.settings import PIP, SETTINGS_FILE, read_settings
+from gitmesh.host.node.settings import SETTINGS_FILE, read_settings
+from gitmesh.host.pull.release_install import (
+    BrokenReleaseError,
+    install_release,
+    last_output_line,
+    run_command,
+)
 from gitmesh.trust.documents import ApplyFailure
 
 RELEASES = "opt/gitmesh"
@@ -34,12 +39,6 @@ _COMPLETE_FILE = "whole"
 _VERSION = re.compile(r"[0-9]{1,6}(\.[0-9]{1,6}){1,3}((a|b|rc)[0-9]{1,6})?", re.ASCII)
 RETRY_SECONDS = 3600
 """The delay before a failed release is tried again."""
-_TIMEOUT_SECONDS = 600
-"""The timeout for each installation command and for the first pull."""
-
-
-class BrokenReleaseError(Exception):
-    """A release could not be installed, or cannot pull on this machine."""
 
 
 class ReleaseAttempt(Struct, frozen=True):
@@ -118,26 +117,23 @@ def _install_into_venv(folder: Path, version: str, source: str) -> None:
     if folder.exists():  # left by an interrupted installation
         shutil.rmtree(folder)
     fsops.make_directory(folder, 0o755)
-    _run([sys.executable, "-m", "venv", str(folder)], "apt-get install python3-venv")
-    where = [] if source == PIP else ["--no-index", "--find-links", source]
-    pip = [str(folder / "bin/python"), "-m", "pip", "--disable-pip-version-check", "--no-input", "install"]
-    _run([*pip, "--quiet", "--only-binary=:all:", *where, f"gitmesh=={version}"])
+    install_release(folder, version, source)
     os.sync()  # pip does not sync, and a partly written release could not switch back
     fsops.write(folder / _COMPLETE_FILE, b"", 0o644)
 
 
 def _test_release(folder: Path, version: str, root: Path, seq: int) -> None:
     """Run a real pull with the new release. Raise unless it reports `version` and accepts deploy `seq`."""
-    output = _run([str(folder / "bin/gitmesh"), "--version"]).stdout.strip()
+    output = run_command([str(folder / "bin/gitmesh"), "--version"]).stdout.strip()
     if output != f"gitmesh {version}":
         raise BrokenReleaseError(f"the installed program reports its version as {output!a}")
     pull = [str(folder / "bin/gitmesh"), "pull", "--root", str(root), "--format", "json"]
-    done = _run(pull, codes=(0, 1, 75))
+    done = run_command(pull, codes=(0, 1, 75))
     try:
         pulled = json.loads(done.stdout)
         deploy, summary = int(pulled["deploy"]), str(pulled["summary"])
     except (ValueError, KeyError, TypeError):
-        raise BrokenReleaseError(f"its first pull failed: {_last_output_line(done)}") from None
+        raise BrokenReleaseError(f"its first pull failed: {last_output_line(done)}") from None
     if deploy < seq:
         raise BrokenReleaseError(f"its first pull did not accept the current deploy: {summary}")
 
@@ -145,39 +141,11 @@ def _test_release(folder: Path, version: str, root: Path, seq: int) -> None:
 def _activate_release(folder: Path, root: Path) -> None:
     """Have the new release install its units, restoring this release's units on failure."""
     try:
-        _run([str(folder / "bin/gitmesh"), "enrol", "--timer", "--root", str(root)])
+        run_command([str(folder / "bin/gitmesh"), "enrol", "--timer", "--root", str(root)])
     except BrokenReleaseError:
         install_units(root)
         enable_units(root)
         raise
-
-
-def _run(
-    command: list[str], fix: str = "", codes: tuple[int, ...] = (0,)
-) -> subprocess.CompletedProcess[str]:
-    """Run a command. Raise `BrokenReleaseError` with its last line unless it exits with one of `codes`."""
-    try:
-        done = subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=_TIMEOUT_SECONDS,
-            umask=0o022,
-            cwd="/",
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired) as why:
-        raise BrokenReleaseError(f"{Path(command[0]).name}: {why}") from None
-    if done.returncode not in codes:
-        raise BrokenReleaseError(_last_output_line(done) + (f"; try: {fix}" if fix else ""))
-    return done
-
-
-def _last_output_line(done: subprocess.CompletedProcess[str]) -> str:
-    last = (done.stderr.strip() or done.stdout.strip()).rpartition("\n")[2]
-    return last[:200] or f"exit code {done.returncode}"
 
 
 def _remove_old_releases(root: Path, wanted: str) -> None:

@@ -30,6 +30,7 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a directory of wheels: this gitmesh relabelled as a later release, and its dependencies."""
     folder = tmp_path_factory.mktemp("wheels")
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "wheel", "--quiet"]
+    pip += ["--constraint", PROJECT / "constraints.txt"]
     done = subprocess.run([*pip, "--wheel-dir", folder, PROJECT], capture_output=True, text=True, check=False)
     require(done.returncode == 0, f"pip has no wheels of what gitmesh needs: {done.stderr[-200:]}")
     (built,) = folder.glob("gitmesh-*.whl")
