@@ -1,0 +1,61 @@
+name: release
+
+on:
+  push:
+    tags: ['v*']
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+
+jobs:
+  build:
+    name: Build and test the wheel
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Install the programs that the tests and the demo start
+        run: sudo apt-get update -qq && sudo apt-get install -y -qq caddy postgresql restic rsync shellcheck
+      - name: Lint and test
+        run: ./dev lint && ./dev test && ./dev test tests/test_packaging.py
+      - name: Build
+        run: |
+          .venv/bin/python -m hatchling build --target wheel --directory dist
+          cd dist && sha256sum -- *.whl > SHA256SUMS
+      - name: Install the wheel, compare its version with the tag and run the demo
+        run: |
+          python3 -m venv "$RUNNER_TEMP/wheel"
+          "$RUNNER_TEMP/wheel/bin/pip" install --quiet --only-binary=:all: dist/*.whl
+          cd "$RUNNER_TEMP"
+          test "$(wheel/bin/gitmesh --version)" = "gitmesh ${GITHUB_REF_NAME#v}"
+          wheel/bin/gitmesh demo
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: dist
+          path: dist
+          if-no-files-found: error
+
+  # A separate job, so that no dependency runs with a token that can write.
+  publish:
+    name: Attach the wheel to a release
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      actions: read # to download the wheel
+      contents: write # to create the release
+    steps:
+      - name: Publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          gh run download "$GITHUB_RUN_ID" --name dist
+          sha256sum --check SHA256SUMS
+          changelog="$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md"
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See the [changelog]($changelog)." ./*.whl SHA256SUMS
