@@ -214,19 +214,28 @@ def rollback_obstacle(ran: AssignmentSpec, failed: AssignmentSpec) -> str | None
     for name, directory in failed.directories.items():
         if name in ran.directories and ran.directories[name].location != directory.location:
             return f"its directory {name} has moved"
+    removed_images = {each.image for name, each in ran.containers.items() if name not in failed.containers}
+    upgrading = upgrading_containers(ran, failed)
     for name, container in failed.containers.items():
         policy = container.plain.get("rollback")
-        before = ran.containers.get(name)
         if policy == "never":
             return f"container {name} sets `rollback: never`"
-        if (
-            policy is None
-            and before is not None
-            and before.image != container.image
-            and _has_writable_directory(container)
-        ):
+        # A container with a new name may be any of the removed ones.
+        old_images = {ran.containers[name].image} if name in ran.containers else removed_images
+        has_new_image = bool(old_images) and container.image not in old_images
+        if name in upgrading or (policy is None and has_new_image and _has_writable_directory(container)):
             return f"container {name} has a new image that may have migrated its data"
     return None
+
+
+def upgrading_containers(old: AssignmentSpec, new: AssignmentSpec) -> set[str]:
+    """Return the containers of `new` that are declared to migrate data, so that `old` cannot read it."""
+    migrating = set(new.upgrade_images) - {each.image for each in old.containers.values()}
+    return {
+        name
+        for name, each in new.containers.items()
+        if each.image in migrating and each.plain.get("rollback") != "always"
+    }
 
 
 def _has_writable_directory(container: ContainerSpec) -> bool:

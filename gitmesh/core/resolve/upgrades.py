@@ -342,21 +342,25 @@ def _addresses_to_record(mesh: Mesh, assignment: Assignment, entry: AssignmentRe
 
 
 def _apply_container_renames(mesh: Mesh, before: Record, after: Record) -> Record:
-    """Return `before` with versions renamed if exactly one versioned container replaced another."""
+    """Return `before` with the versions and upgrades of renamed containers under their new names."""
     found = dict(before.assignments)
     for id_ in after.assignments:
         entry = before.of(id_)
-        module = mesh.modules[mesh.assignments[id_].module]
-        gone = entry.versions.keys() - module.containers.keys()
-        new = image_data_versions(module).keys() - entry.versions.keys() if gone else set()
-        if len(gone) == len(new) == 1:
-            names = dict(zip(gone, new, strict=True))
-            versions, earlier = (
-                {names.get(name, name): each for name, each in recorded.items()}
-                for recorded in (entry.versions, entry.earlier)
+        if names := _renamed_containers(entry, mesh.modules[mesh.assignments[id_].module]):
+            found[id_] = replace(
+                entry,
+                versions={names.get(name, name): each for name, each in entry.versions.items()},
+                earlier={names.get(name, name): each for name, each in entry.earlier.items()},
+                upgrades={names.get(name, name): each for name, each in entry.upgrades.items()},
             )
-            found[id_] = replace(entry, versions=versions, earlier=earlier)
     return replace(before, assignments=found)
+
+
+def _renamed_containers(entry: AssignmentRecord, module: Module) -> dict[str, str]:
+    """Map the recorded name to the new one, if exactly one versioned container replaced another."""
+    gone = entry.versions.keys() - module.containers.keys()
+    new = image_data_versions(module).keys() - entry.versions.keys() if gone else set()
+    return {gone.pop(): new.pop()} if len(gone) == len(new) == 1 else {}
 
 
 def without_versions(orphans: Mapping[str, Orphan]) -> dict[str, Orphan]:
@@ -545,11 +549,14 @@ def upgrade_steps(
         if old_entry is None or earlier is None or not (old_entry.places or old_entry.resources):
             continue
         assignment = new.assignments[id_]
-        containers = old.modules[earlier.module].containers
+        containers, versions = dict(old.modules[earlier.module].containers), dict(old_entry.versions)
+        for was, name in _renamed_containers(old_entry, new.modules[assignment.module]).items():
+            if was in containers:
+                containers[name], versions[name] = containers[was], versions[was]
         for name, container in versioned_containers(new.modules[assignment.module]).items():
             if container.upgrade is None or name not in containers:
                 continue
-            previous = old_entry.versions.get(name) or version_of(containers[name].image, container.upgrade)
+            previous = versions.get(name) or version_of(containers[name].image, container.upgrade)
             has = version_of(container.image, container.upgrade)
             if previous != has and name in entry.upgrades:
                 previous = entry.upgrades[name].previous

@@ -27,6 +27,7 @@ from gitmesh.core.model.health import (
     awaits_sibling,
     health_timeout,
     rollback_obstacle,
+    upgrading_containers,
 )
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.fsops import RootDir
@@ -120,6 +121,7 @@ def apply_or_roll_back(
     halted = [each for id_, each in newest.assignments.items() if id_ in paused]
     newest = _exclude_paused(newest, paused)
     histories |= _promote_outgoing_versions(newest, state.applied().assignments, histories, bundle)
+    histories |= _forget_versions_before_upgrades(newest, state.applied().assignments, histories, earlier)
     outcomes: dict[str, ApplyResult] = {}
     failed: set[str] | None = None
     while failed is None or failed:
@@ -261,6 +263,29 @@ def _promote_outgoing_versions(
         is_replaced = was.bundle not in ("", bundle) and was.digest != newest.assignments[id_].digest
         if is_replaced and watch.state is AssignmentHealth.WORKS and watch.digest == was.digest:
             found[id_] = replace(histories[id_], worked=was.bundle)
+    return found
+
+
+def _forget_versions_before_upgrades(
+    newest: FilledDeclaration,
+    applied: Mapping[str, AppliedAssignment],
+    histories: Mapping[str, RunHistory],
+    earlier: EarlierLookup,
+) -> dict[str, RunHistory]:
+    """Return histories without their rollback target, if the outgoing version may have migrated its data.
+
+    A patch release that follows a failed upgrade is not an upgrade itself, so its spec does not show this.
+    """
+    found = {}
+    for id_ in newest.assignments.keys() & applied.keys() & histories.keys():
+        new, was, history = newest.assignments[id_], applied[id_], histories[id_]
+        if new.digest == was.digest or not was.bundle or history.worked in ("", was.bundle):
+            continue
+        target, outgoing = earlier(history.worked, id_), earlier(was.bundle, id_)
+        if target is None or outgoing is None or rollback_obstacle(target.spec, new.spec):
+            continue
+        if upgrading_containers(target.spec, outgoing.spec):
+            found[id_] = replace(history, worked="")
     return found
 
 

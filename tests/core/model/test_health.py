@@ -120,3 +120,22 @@ def test_moved_directory_blocks_rollback() -> None:
     moved = replace(ran, directories={"data": DirectorySpec("/mnt/a", "0:0", "0755")})
     assert rollback_obstacle(ran, moved) == "its directory data has moved"
     assert rollback_obstacle(ran, replace(ran, directories={})) is None
+
+
+@pytest.mark.parametrize(("image", "blocked"), [("a:1", False), ("a:2", True)])
+def test_renamed_container_is_compared_with_its_predecessor(image: str, blocked: bool) -> None:
+    server = ContainerSpec("a:1", mounts={"/data": MountSpec("/var/lib/mesh/a/data")})
+    ran = AssignmentSpec("a", containers={"old": server})
+    renamed = AssignmentSpec("a", containers={"new": replace(server, image=image)})
+    assert (rollback_obstacle(ran, renamed) is not None) is blocked
+    assert rollback_obstacle(ran, replace(ran, containers={**ran.containers, **renamed.containers})) is None
+
+
+@pytest.mark.parametrize(
+    ("before", "plain", "blocked"),
+    [("a:1", {}, True), ("a:2", {}, False), ("a:1", {"rollback": "always"}, False)],
+)
+def test_declared_upgrade_needs_no_directory(before: str, plain: dict[str, str], blocked: bool) -> None:
+    ran = AssignmentSpec("a", containers={"c": ContainerSpec(before)})
+    failed = AssignmentSpec("a", containers={"c": ContainerSpec("a:2", plain=plain)}, upgrade_images=("a:2",))
+    assert (rollback_obstacle(ran, failed) is not None) is blocked

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from gitmesh.core.data.confirmations import apply_confirmations, not_started_fact
@@ -73,3 +75,21 @@ def test_older_formats_record_no_attempts() -> None:
 def test_plan_of_the_revert_shows_no_migration() -> None:
     base, head = (resolve_next(history("1.2!"), MESH, app(version))[0] for version in ("1.2", "1.1"))
     assert Verb.UPGRADE_DATA not in {each.verb for each in plan_mesh(base, head).kept}
+
+
+def renamed_container(version: str) -> dict[str, str]:
+    ((path, text),) = app(version).items()
+    return {path: re.sub(r"containers:\n  [\w-]+:", "containers:\n  renamed:", text)}
+
+
+def test_upgrade_attempt_follows_a_renamed_container() -> None:
+    resolution, _ = resolve_next(history("1.2"), MESH, renamed_container("1.2"))
+    spec = declared(resolution).assignments["app@athens"]
+    assert spec.upgrade_images == (spec.containers["renamed"].image,)
+    assert not resolve_next(not_started(resolution.record), MESH, renamed_container("1.1"))[1]
+
+
+def test_plan_shows_the_upgrade_of_a_renamed_container() -> None:
+    base, _ = resolve_next(history(""), MESH, app("1.1"))
+    head, _ = resolve_next(history(""), MESH, renamed_container("1.2"))
+    assert Verb.UPGRADE_DATA in {each.verb for each in plan_mesh(base, head).kept}

@@ -491,3 +491,17 @@ def test_container_that_cannot_be_created_is_rolled_back_early(node: RollbackNod
     deploy_crashing(node, SECOND)
     node.runtime.symptom, node.runtime.restarts = replace(EXITED, reason=Reason.START_FAILED), ()
     assert node.settle(2, SECOND, 115).failing[0].rolled_back
+
+
+def test_database_upgrade_is_not_undone_even_by_a_later_failure(node: RollbackNode) -> None:
+    first = with_container(FIRST, "app@athens", "web", image="app:1.1", mounts={})
+    upgrade = with_container(SECOND, "app@athens", "web", image="app:1.2", mounts={})
+    patch = with_container(THIRD, "app@athens", "web", image="app:1.2.1", mounts={})
+    migrating = replace(upgrade.assignments["app@athens"], upgrade_images=("app:1.2",))
+    upgrade = replace(upgrade, assignments={**upgrade.assignments, "app@athens": migrating})
+    node.settle(1, first, 0)
+    mark_unhealthy(node, upgrade, patch)
+    for seq, declaration in ((2, upgrade), (3, patch)):
+        node.settle(seq, declaration, seq * 100)
+        (failing,) = node.settle(seq, declaration, seq * 100 + 60).failing
+        assert not failing.rolled_back and node.bundle() == f"{seq}-x"
