@@ -20,7 +20,7 @@ _TRUSTED_BY_SERVICES = (
     *(*_IDENTITY, "Remote-Name", "X-Remote-User", "X-Auth-Request*", "X-Webauth*"),
     *(f"X-Forwarded-{each}" for each in ("User", "Email", "Groups", "Preferred*")),
 )
-_AMBIGUOUS_PATH = r"(?i)^[^?]*((/|%2f)(\.|%2e){2}|\\|%5c|%25(2e|2f|5c|25))"
+AMBIGUOUS_PATH = r"(?i)^[^?]*((/|%2f)(\.|%2e){2}|\\|%5c|%25(2e|2f|5c|25))"
 """A parent segment, backslash or double encoding, with which a service might leave a public path."""
 
 REMOVE_IDENTITY: Json = {
@@ -68,11 +68,11 @@ def check_route(server: str, groups: Sequence[str], public: Sequence[str]) -> Js
     if not public:
         return {"handle": [check]}
     # Caddy's path matcher decodes, cleans and ignores case, but the service receives the original.
-    is_public = _uri_matcher(f"^({'|'.join(map(re.escape, public))})([/?]|$)")
-    return {"match": [{"not": [is_public]}, _uri_matcher(_AMBIGUOUS_PATH)], "handle": [check]}
+    is_public = uri_matcher(f"^({'|'.join(map(re.escape, public))})([/?]|$)")
+    return {"match": [{"not": [is_public]}, uri_matcher(AMBIGUOUS_PATH)], "handle": [check]}
 
 
-def _uri_matcher(pattern: str) -> Json:
+def uri_matcher(pattern: str) -> Json:
     # In Caddy 2.10, `vars_regexp` would expand the placeholders in a visitor's query.
     return {"expression": f"{_URI}.matches({json.dumps(pattern)})"}
 

@@ -16,6 +16,11 @@ from gitmesh.host.adapters.edge_routes import CERTIFICATE, STREAM_CLOSE_DELAY
 HOLD_SECONDS = 60
 """How long a request waits for a service that is down before it fails, as with nginx's default timeouts."""
 
+_MAX_RESENDS = 2
+"""A restart can break a request twice: in the old container, and at the port that podman reserves. More
+resends would let a request that crashes a worker crash all of its replacements."""
+_SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+
 _STREAM_GRACE_PERIOD = "24h"
 _UPSTREAM = re.compile(r"([a-z0-9.-]+):([0-9]{1,5})", re.ASCII)
 _NAME = re.compile(r"(\*\.)?[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", re.ASCII)
@@ -123,8 +128,32 @@ def _sign_in_address(backend: Backend, consumer: Consumer) -> str:
 
 def _forward(backend: Backend, consumer: Consumer, upstream: Json) -> list[Json]:
     prefix = consumer.asks.get("strip-path") and consumer.asks.get("path")
-    strip = [{"handler": "rewrite", "strip_path_prefix": prefix}] if prefix else []
+    strip = _strip_prefix(prefix) if prefix else []
     return [*strip, edge_sign_in.REMOVE_SESSION, _proxy(backend, consumer, upstream)]
+
+
+def _strip_prefix(prefix: str) -> list[Json]:
+    """Return the handlers that move `prefix` from the request's path to `X-Forwarded-Prefix`.
+
+    `strip_path_prefix` also merges slashes, which breaks a URL inside a path. It is used only for paths that
+    Caddy's matchers and the service might read differently unless they are normalised.
+    """
+    literal = f"^{re.escape(prefix)}/"
+    is_plain = {
+        **edge_sign_in.uri_matcher(f"{literal}[^/]"),
+        "not": [edge_sign_in.uri_matcher(edge_sign_in.AMBIGUOUS_PATH)],
+    }
+    cut = {"handler": "rewrite", "path_regexp": [{"find": literal, "replace": "/"}]}
+    normalise = {"handler": "rewrite", "strip_path_prefix": prefix}
+    # Caddy runs only the first matching route of a group.
+    routes = [
+        {"group": "gitmesh_strip", "match": [is_plain], "handle": [cut]},
+        {"group": "gitmesh_strip", "handle": [normalise]},
+    ]
+    return [
+        {"handler": "subroute", "routes": routes},
+        {"handler": "headers", "request": {"set": {"X-Forwarded-Prefix": [prefix]}}},
+    ]
 
 
 def _proxy(backend: Backend, consumer: Consumer, upstream: Json) -> Json:
@@ -154,10 +183,25 @@ def _proxy(backend: Backend, consumer: Consumer, upstream: Json) -> Json:
         "load_balancing": {
             "try_duration": f"{HOLD_SECONDS}s",
             "try_interval": "250ms",
-            "retry_match": [{"method": ["GET", "HEAD", "OPTIONS"]}],
+            "retry_match": [
+                _match_safe_request_once(f"gitmesh_resend_{each}") for each in range(_MAX_RESENDS)
+            ],
         },
         STREAM_CLOSE_DELAY: _STREAM_GRACE_PERIOD,
     }
+
+
+def _match_safe_request_once(name: str) -> Json:
+    """Return a matcher that accepts a request with a safe method only the first time that it is evaluated.
+
+    Caddy's own limit, `retries`, also counts refused connections and would end the hold. Instead, the capture
+    that the regular expression leaves in the request's placeholder `name` marks this matcher as used.
+    """
+    is_used = {"vars": {f"{{http.regexp.{name}.0}}": list(_SAFE_METHODS)}}
+    pattern = f"^({'|'.join(_SAFE_METHODS)})$"
+    is_safe = {"vars_regexp": {"{http.request.method}": {"name": name, "pattern": pattern}}}
+    # Unused and safe. The items of `not` are evaluated in order, unlike the keys of a matcher set.
+    return {"not": [is_used, {"not": [is_safe]}]}
 
 
 def _at_or_below(path: str) -> list[str]:

@@ -113,6 +113,18 @@ def test_only_safe_requests_are_repeated_after_a_reset(site: Site) -> None:
             listener.accept()
 
 
+def test_request_that_crashes_the_service_is_sent_three_times(site: Site) -> None:
+    for _ in range(2):  # each request has its own count
+        status = site.send("GET")
+        for _ in range(3):
+            assert not wait([status], 0.6).done, "the request is held while the service restarts"
+            with site.listen() as listener:
+                connection = listener.accept()[0]
+            with connection:
+                read_body(connection)
+        assert status.result(timeout=10) == 502
+
+
 def test_request_waits_while_packets_are_dropped(site: Site) -> None:
     # Linux drops connection attempts while the backlog is full.
     with site.listen(backlog=0), socket.create_connection((ADDRESS, site.port)):

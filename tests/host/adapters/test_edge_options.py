@@ -210,6 +210,21 @@ def test_browsers_get_a_trailing_slash_after_a_stripped_path(edge: Edge) -> None
     assert edge.visit("app", "/wiki/", browser)[1]["path"] == "/"
 
 
+def test_stripping_keeps_the_rest_of_the_path_and_names_the_prefix(edge: Edge) -> None:
+    edge.publish(edge.route("app", path="/wiki", strip_path=True, paths={"/push": edge.addresses[Second]}))
+    for path, expected in {
+        "/wiki/https://x.example/y?a=//b": "/https://x.example/y?a=//b",
+        "/wiki/push/a//b": "/push/a//b",
+        "/wiki/wiki/a%2Fb%20c": "/wiki/a%2Fb%20c",
+        "/wiki//x.example/y": "/x.example/y",
+        "/wiki/../wiki/a": "/a",
+        "//WIKI/a": "/a",
+        "/wiki?a": "/?a",
+    }.items():
+        seen = edge.visit("app", path, {"X-Forwarded-Prefix": "/forged"})[1]
+        assert (seen["path"], seen["X-Forwarded-Prefix"]) == (expected, "/wiki")
+
+
 def test_own_certificate_serves_a_wildcard_until_its_route_is_removed(edge: Edge) -> None:
     file = edge.bench.server.folder / "own.pem"
     file.write_bytes(self_signed("own.example.org", "*.own.example.org"))
