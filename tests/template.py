@@ -11,6 +11,12 @@ TEMPLATE = asset("mesh-repo-template")
 """The example mesh with every contract and the starter modules. Copy it before making changes."""
 
 
+def template_image(module: str) -> str:
+    """Return the Docker Hub image of a template module as `library/postgres:TAG`, without its digest."""
+    (image,) = re.findall(r"image: docker\.io/([^@]+)", (TEMPLATE / module_path(module)).read_text())
+    return image
+
+
 def bundled_module(name: str) -> dict[str, bytes]:
     """Return a bundled module's files by path, with a placeholder for each missing image digest."""
     path = module_path(name)

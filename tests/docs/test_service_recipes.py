@@ -63,13 +63,13 @@ def check_rotated(house: RecipeRunner) -> None:
 def registry_with_newer_gitea(house: RecipeRunner) -> Iterator[None]:
     with serving(house.home("you")) as registry:
         house.world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
-        for tag in ("1.25.3-rootless", "1.26.0-rootless"):
+        for tag in ("28.4.0-rootless", "28.5.0-rootless"):
             registry.push(f"gitea/gitea:{tag}")
         yield
 
 
 def check_image_updated(house: RecipeRunner) -> None:
-    assert b"gitea:1.26.0-rootless@" in house.world.deployed()["nodes/athens/declaration.json"]
+    assert b"gitea:28.5.0-rootless@" in house.world.deployed()["nodes/athens/declaration.json"]
 
 
 def lose_disk(house: RecipeRunner) -> None:
@@ -248,7 +248,7 @@ def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> No
     if title.startswith("Upgrade PostgreSQL"):
         house.world.use_manual_moves()
         module = house.world.mesh / "modules/postgres/module.yaml"
-        module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
+        module.write_text(module.read_text().replace("postgres:17.12", "postgres:18.1"))
     around = (
         postgres_with_lost_database
         if title.startswith(WITH_SERVER)

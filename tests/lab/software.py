@@ -12,21 +12,23 @@ from pathlib import Path
 
 from tests.lab.image import Image
 from tests.real import PROJECT, require
+from tests.template import template_image
 
+CADDY, GITEA, MARIADB, POSTGRES = map(template_image, ("caddy", "gitea", "mariadb", "postgres"))
 _PROGRAMS = Path(__file__).parent / "programs"
 _PYTHON = Path("/usr/bin/python3")
-_POSTGRES = "/usr/lib/postgresql"
+_SERVERS = "/usr/lib/postgresql"
 
 
 def images() -> dict[str, Image]:
     """Return the base images, by repository and tag."""
-    servers = sorted(Path(_POSTGRES).glob("*/bin/initdb"))
+    servers = sorted(Path(_SERVERS).glob("*/bin/initdb"))
     require(servers, "PostgreSQL's server is not installed")
     version = servers[-1].parts[-3]
     python = _PYTHON.resolve().name
-    path = f"{_POSTGRES}/{version}/bin:/usr/bin"
+    path = f"{_SERVERS}/{version}/bin:/usr/bin"
     return {
-        "library/postgres:17.6": Image(
+        POSTGRES: Image(
             packages=(f"postgresql-{version}", f"postgresql-client-{version}", "tzdata"),
             files={"docker-entrypoint.sh": (_PROGRAMS / "docker-entrypoint.sh").read_text()},
             changes=(
@@ -38,13 +40,13 @@ def images() -> dict[str, Image]:
             ),
             folders={"var/lib/postgresql/data": 999},
         ),
-        "library/caddy:2.11.2": Image(
+        CADDY: Image(
             programs=("/usr/bin/caddy",),
             changes=("ENV XDG_CONFIG_HOME=/config", "ENV XDG_DATA_HOME=/data", "ENV PATH=/usr/bin"),
         ),
-        "gitea/gitea:1.25.3-rootless": Image(
+        GITEA: Image(
             packages=(f"{python}-minimal", f"lib{python}-minimal", f"lib{python}-stdlib"),
-            programs=(f"{_POSTGRES}/{version}/bin/psql",),
+            programs=(f"{_SERVERS}/{version}/bin/psql",),
             files={
                 "gitea.py": (_PROGRAMS / "gitea.py").read_text(),
                 # This stand-in has no app.ini, so it skips the module's entrypoint.
@@ -60,10 +62,9 @@ def quick_start_images(authority: str) -> dict[str, Image]:
     forge = PROJECT / ".venv/forge/bin"
     for each in ("gitea", "caddy"):
         require((forge / each).exists(), f"no {each} (conda-forge has it)")
-    postgres, caddy = "library/postgres:17.6", "library/caddy:2.11.2"
     usual = ("git", "bash", "curl", "head", "tr", "touch", "sed", "grep", "sync", "true")
     return {
-        "gitea/gitea:1.25.3-rootless": Image(
+        GITEA: Image(
             programs=[f"/usr/bin/{each}" for each in usual],
             copied={"opt/bin/gitea": str(forge / "gitea")},
             files={
@@ -81,11 +82,11 @@ def quick_start_images(authority: str) -> dict[str, Image]:
             ),
         ),
         # Stop like the official image. On SIGTERM the server would wait for remote clients.
-        postgres: replace(images()[postgres], changes=(*images()[postgres].changes, "STOPSIGNAL SIGINT")),
-        caddy: Image(
+        POSTGRES: replace(images()[POSTGRES], changes=(*images()[POSTGRES].changes, "STOPSIGNAL SIGINT")),
+        CADDY: Image(
             copied={"usr/bin/caddy": str(forge / "caddy")},
             files={"etc/ssl/certs/ca-certificates.crt": authority},
-            changes=images()[caddy].changes,
+            changes=images()[CADDY].changes,
         ),
     }
 

@@ -20,7 +20,7 @@ from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.network import MESH
 from tests.lab.registry import Registry
-from tests.lab.software import images
+from tests.lab.software import MARIADB, POSTGRES, images
 from tests.lab.test_postgres_upgrade import INIT
 from tests.real import require
 
@@ -56,11 +56,11 @@ containers:
     mounts: {/data: data}
     health: {command: [ls, /data/note1], within: 60s}
 """
-MARIADB = """\
+START_MARIADB = """\
 #!/bin/sh
 set -- --no-defaults --datadir=/var/lib/mysql --socket=/tmp/socket
 mariadb-install-db "$@" --force --auth-root-authentication-method=normal --skip-test-db
-echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION;" >/tmp/q
+echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $START_MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION;" >/tmp/q
 exec mariadbd "$@" --init-file=/tmp/q --skip-name-resolve
 """
 MEASURED_RUN = """\
@@ -75,10 +75,10 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
     mariadb = Image(
         ("mariadb-server-core", "mariadb-client-core"),
         ("/usr/bin/mariadb-dump", "/usr/bin/sed"),
-        {"start": MARIADB},
+        {"start": START_MARIADB},
         ("ENV PATH=/usr/sbin:/usr/bin", 'ENTRYPOINT ["/start"]'),
     )
-    wanted = {"library/postgres:17.6": images()["library/postgres:17.6"], "library/mariadb:11.8.3": mariadb}
+    wanted = {POSTGRES: images()[POSTGRES], MARIADB: mariadb}
     with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST_NODE: 13, "athens": 11}) as booted:
         serve = seaweedfs_command(booted.folder / "s3", f"{MESH}.1", 8333)
         booted.network.enclosure.start(*serve, log=booted.folder / "s3/log")
@@ -89,9 +89,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
         for name, reference in published.items():
             house.use_image(name, reference)
         house.file("modules/notes").mkdir()
-        house.file("modules/notes/module.yaml").write_text(
-            MODULE.replace("IMAGE", published["library/postgres:17.6"])
-        )
+        house.file("modules/notes/module.yaml").write_text(MODULE.replace("IMAGE", published[POSTGRES]))
         house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
         yield house
 

@@ -101,7 +101,7 @@ def test_image_update_fails_no_request(booted: Lab) -> None:
     run(booted, f"git add -A && git commit -qm 'Add a node' && {SYNC}")
     run(booted, f"gitmesh add gitea --node {SECOND} --yes")
     old = gitea_image(booted)
-    tag = old.partition("@")[0].replace("1.25.3", "1.25.4")
+    tag = old.partition("@")[0].replace("28.4.0", "28.4.1")
     booted[SERVER].shell(
         f"podman create --name new {old} && podman commit -q --change LABEL=new=1 new {tag} && podman rm new "
         f"&& podman push -q --digestfile ~/digest {tag} && podman rmi {tag}"

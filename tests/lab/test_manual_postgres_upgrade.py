@@ -18,7 +18,7 @@ from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
 from tests.lab.network import MESH
 from tests.lab.registry import Registry
-from tests.lab.software import images
+from tests.lab.software import POSTGRES, images
 from tests.real import PROJECT, require
 from tests.recipe_runner import recipes
 
@@ -96,7 +96,7 @@ def later_image(earlier: Image) -> Image:
 
 def both_images() -> dict[str, Image]:
     """Return the old and the new version's image, by name."""
-    debians = images()["library/postgres:17.6"]
+    debians = images()[POSTGRES]
     major = debians.packages[0].removeprefix("postgresql-")
     changes = (*debians.changes, f"ENV PG_MAJOR={major}", "STOPSIGNAL SIGINT")
     files = {name: each.replace("initdb ", "initdb --no-sync ") for name, each in debians.files.items()}
@@ -114,7 +114,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
         old, new = Registry(booted).publish_all(both).values()
         house.sh(INIT, folder="~")
         house.sh("sed -i 's/^gitmesh: .*/gitmesh: 0.2.0/' mesh.yaml")
-        house.use_image("library/postgres:17.6", old)
+        house.use_image(POSTGRES, old)
         house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
         house.until("it works", lambda: pull_and_check(house), within=120)
         run_sql(house, BEFORE)

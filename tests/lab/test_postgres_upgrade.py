@@ -17,6 +17,7 @@ from tests.lab.lab import Lab, lab
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.network import MESH
 from tests.lab.registry import Registry
+from tests.lab.software import POSTGRES
 from tests.lab.test_manual_postgres_upgrade import (
     BEFORE,
     INIT,
@@ -65,7 +66,7 @@ def set_up(booted: Lab) -> LabMesh:
         Registry(booted).publish_all(images | {"notes/notes:1": next(iter(images.values()))}).values()
     )
     house.sh(INIT.replace("systemctl disable --now gitmesh.timer\n", ""), folder="~")
-    house.use_image("library/postgres:17.6", old)
+    house.use_image(POSTGRES, old)
     house.sh(
         f"echo {old} {new} >.git/images && git add -A && git commit -qm First && git push -qu origin main"
     )

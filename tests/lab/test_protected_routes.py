@@ -19,12 +19,11 @@ from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, LabMesh, manual_setup_commands
 from tests.lab.network import WORLD
 from tests.lab.registry import Registry
-from tests.lab.software import images
+from tests.lab.software import CADDY, images
 from tests.template import bundled_module
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = {"sparta": 12, FIRST_NODE: 13}
-CADDY = "library/caddy:2.11.2"
 SESSION = ("--cookie", "__Host-gitmesh=ada")
 PROTECTED = {"site@sparta": 8001, "site@delphi": 8001, "hosted@sparta": 8002}
 SITE = """\

@@ -16,10 +16,9 @@ from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
 from tests.lab.network import MESH
 from tests.lab.registry import Registry
-from tests.lab.software import images
+from tests.lab.software import POSTGRES, images
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-POSTGRES = "library/postgres:17.6"
 ORIGIN = f"ssh://git@{MESH}.13{REPO}"
 DATA = "/var/lib/mesh/notes/data"
 INIT = f"""\

@@ -11,11 +11,10 @@ from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
 from tests.lab.network import WORLD
 from tests.lab.registry import Registry
-from tests.lab.software import images
+from tests.lab.software import POSTGRES, images
 from tests.real import require
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-POSTGRES = "library/postgres:17.6"
 ORIGIN = f"ssh://git@delphi{REPO}"
 SERVICE = "gitmesh-wireguard.service"
 INIT = f"""\

@@ -122,7 +122,7 @@ def test_service_under_an_old_node_name_has_secrets_after_boot(lived: Year) -> N
 
 def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
     house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
+    module.write_text(module.read_text().replace("postgres:17.12", "postgres:18.1"))
     house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-18")
     run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
     old, new = (node_path(lived, "sparta", f"/var/lib/mesh/postgres/{each}") for each in ("data", "data-18"))

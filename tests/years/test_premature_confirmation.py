@@ -193,7 +193,7 @@ def test_next_move_names_the_source_of_an_unconfirmed_move(lived: Year) -> None:
 
 def test_reverted_upgrade_reports_that_the_data_is_in_place(lived: Year) -> None:
     house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
-    module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
+    module.write_text(module.read_text().replace("postgres:17.12", "postgres:18.1"))
     house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-18")
     run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
     run_and_deploy(lived, "assign postgres sparta --moved data", *house.nodes)

@@ -118,7 +118,7 @@ containers:
     health: {command: [pg_isready, -h, 127.0.0.1, -U, postgres]}
   # Immich has no setting for the key prefix that the mesh's Redis requires.
   redis:
-    image: docker.io/library/redis:8.2.3
+    image: docker.io/library/redis:8.2.11
     user: '999:999'
     command: [redis-server, /etc/redis.conf]
     files:

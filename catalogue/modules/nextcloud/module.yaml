@@ -23,7 +23,7 @@ requires:
 containers:
   nextcloud:
     # Upgrade one major version at a time. The image refuses every downgrade.
-    image: docker.io/library/nextcloud:34.0.2-apache
+    image: docker.io/library/nextcloud:34.0.6-apache
     upgrade: {patch: automatic}
     user: '33:33'
     env:

@@ -21,7 +21,7 @@ requires:
   metrics: {host: port, listens: 9090}
 containers:
   ntfy:
-    image: docker.io/binwiederhier/ntfy:v2.21.0
+    image: docker.io/binwiederhier/ntfy:v2.29.0
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]

@@ -7,7 +7,7 @@ requires:
   site: {host: directory, owner: '0:0', mode: '0700'}
 containers:
   web:
-    image: docker.io/library/caddy:2.11.2@sha256:25cdc846626b62d05f6b633b9b40c2c9f6ef89b515dc76133cefd920f7dbe562
+    image: docker.io/library/caddy:2.11.9@sha256:4851e54a46b206517c574821bb5cc67f170d2156041e9fbc4c9193b45e84a75b
     command: [caddy, run, --config, /etc/caddy/Caddyfile]
     files:
       /etc/caddy/Caddyfile: |

@@ -86,7 +86,7 @@ containers:
           /etc/ssl/certs/2162829d.0: '${smtp:certificate}'
   # Celery subscribes to channels by pattern, which the mesh's Redis does not allow.
   redis:
-    image: docker.io/library/redis:8.2.3
+    image: docker.io/library/redis:8.2.11
     user: '999:999'
     command: [redis-server, /etc/redis.conf]
     files:

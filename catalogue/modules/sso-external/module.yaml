@@ -17,7 +17,7 @@ requires:
   auth:              {host: port, listens: 4180}
 containers:
   forward-auth:
-    image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.3-alpine
+    image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
     user: '65532:65532'
     # The job's wget leaves a zombie process after each HTTPS request. A shell reaps them, and oauth2-proxy does not.
     entrypoint: [sh, -c]

@@ -18,7 +18,8 @@ requires:
 containers:
   # Gitea without repositories. Unlike the rootless image, this one includes sqlite3.
   provider:
-    image: docker.io/gitea/gitea:1.25.5
+    # Stay on 1.27: from 28.1, an application can replace the scope that clients.sql gives its tokens.
+    image: docker.io/gitea/gitea:1.27.3
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]
@@ -90,7 +91,7 @@ containers:
                 USER: '${smtp:user}'
                 PASSWD: '${smtp:password}'
   forward-auth:
-    image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.3-alpine
+    image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
     user: '65532:65532'
     command: [--config=/etc/oauth2-proxy.toml]
     files:

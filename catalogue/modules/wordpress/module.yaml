@@ -13,7 +13,7 @@ containers:
   wordpress:
     # The image copies WordPress into `data` once, and WordPress then updates itself. A newer image updates only PHP
     # and Apache. Single sign-on, object storage and metrics need plugins, which the image does not include.
-    image: docker.io/library/wordpress:7.1.0-php8.3-apache
+    image: docker.io/library/wordpress:7.1.5-php8.3-apache
     upgrade: {minor: automatic}
     user: '33:33'
     env:

@@ -24,7 +24,7 @@ requires:
   machine:  {host: machine}
 containers:
   gitea:
-    image: docker.io/gitea/gitea:1.25.3-rootless@sha256:68362381faad5f237edda9cf2d81a72acb42ec52968ace3da80a1b112ddbd815
+    image: docker.io/gitea/gitea:28.4.0-rootless@sha256:15ab7fadb44981a2b781f40c712cad07066197f395100ea1c6326e14e5bb073a
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/usr/bin/dumb-init, --, /opt/mesh/entrypoint]

@@ -7,7 +7,7 @@ requires:
   sql:  {host: port, listens: 3306}
 containers:
   mariadb:
-    image: docker.io/library/mariadb:11.8.3@sha256:ae6119716edac6998ae85508431b3d2e666530ddf4e94c61a10710caec9b0f71
+    image: docker.io/library/mariadb:11.8.9@sha256:d36f18d65a0459510b8b0f643b226a6d299e3206486e2b64ff20754a6d291707
     # `MARIADB_AUTO_UPGRADE` migrates the system tables before the server listens. Older versions cannot read them afterwards.
     upgrade: {minor: confirmed}
     user: '999:999'

@@ -11,7 +11,7 @@ requires:
   http:     {host: port, listens: 8080}
 containers:
   miniflux:
-    image: docker.io/miniflux/miniflux:2.2.19@sha256:8810dfe7f4d9979f9dc1385607695c116f049daa586c635a9a1fb3c58936b074
+    image: docker.io/miniflux/miniflux:2.3.5@sha256:8fd6c3c434ecc3d4083306f83e03c0bb74c632e0f8378da5ead7e1773b0b89c9
     upgrade: {minor: automatic}
     user: '65534:65534'
     env:

@@ -10,7 +10,7 @@ requires:
   cluster:   {operator: {type: string}, default: /var/lib/postgresql/data/pgdata}
 containers:
   postgres:
-    image: docker.io/library/postgres:17.6@sha256:00bc86618629af00d2937fdc5a5d63db3ff8450acf52f0636ec813c7f4902929
+    image: docker.io/library/postgres:17.12@sha256:0d938e975177bef9f1f61f3f9dbcf2e0aa0a139568f66d3415ed8892eb97f6ac
     # PostgreSQL cannot read data from another major version.
     upgrade: {major: manual}
     user: '999:999'

@@ -6,7 +6,7 @@ requires:
   tcp:   {host: port, listens: 6379}
 containers:
   redis:
-    image: docker.io/library/redis:8.2.3@sha256:0908d9af26bf9b985e984a40a5eb82eed229b07a3317eee6843832c3cc3a9619
+    image: docker.io/library/redis:8.2.11@sha256:b0b01167ff47bc3868e56a967895a26be4230891a1f42a78ab61cdd227accc8d
     upgrade: {minor: automatic}
     user: '999:999'
     command: [redis-server, --dir, /data, --aclfile, /data/users.acl, --appendonly, 'yes']

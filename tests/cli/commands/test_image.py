@@ -89,14 +89,14 @@ def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
 
 
 def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry):
-    digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.6", "17.10", "18.1")}
+    digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.12", "17.20", "18.1")}
     before = file_contents(mesh)
-    assert "postgres 17.6 -> 17.10; 18.1 is available with --major" in run("image", "outdated", "postgres")
+    assert "postgres 17.12 -> 17.20; 18.1 is available with --major" in run("image", "outdated", "postgres")
     assert file_contents(mesh) == before
     assert "recreate postgres" in run("image", "update", "postgres")
-    assert f":17.10@{digests['17.10']}" in (mesh / "modules/postgres/module.yaml").read_text()
+    assert f":17.20@{digests['17.20']}" in (mesh / "modules/postgres/module.yaml").read_text()
     output = run("image", "update", "postgres", "--major")
-    assert "17.10 -> 18.1" in output and "how-to/upgrade-database.md" in output
+    assert "17.20 -> 18.1" in output and "how-to/upgrade-database.md" in output
 
 
 def test_update_changes_data_version(mesh, registry):
@@ -130,7 +130,7 @@ def test_warns_if_node_architecture_is_unknown(mesh, registry):
 
 
 def test_update_is_atomic_per_module(mesh, registry):
-    registry.push("library/postgres:17.10")
+    registry.push("library/postgres:17.20")
     registry.push("example/notes:2.5")
     edit(write_notes_module(mesh, ":2.4"), ["containers", "worker", "image"], "example/gone:2.4")
     parsed = json.loads(run("image", "update", "notes", "postgres", "--format", "json", code=1))

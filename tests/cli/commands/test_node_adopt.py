@@ -175,7 +175,7 @@ def test_collation_change_is_reported(mesh: Path) -> None:
 
     rebuilt = "the new base system sorts text differently, so the indexes must be rebuilt"
     output = adopt(mesh, source=modified_inspect_file(mesh, change)).output
-    assert f"note: the image changes from 17-alpine to 17.6: {rebuilt}" in output
+    assert f"note: the image changes from 17-alpine to 17.12: {rebuilt}" in output
     assert rebuilt not in adopt(mesh).output
 
 
@@ -186,11 +186,11 @@ def test_irreversible_upgrade_and_downgrade_are_reported(mesh: Path) -> None:
 
     version = "1.24.6"
     done = adopt(mesh, source=modified_inspect_file(mesh, change))
-    assert "note: the data is upgraded from version 1.24 to 1.25, which cannot be undone" in done.output
+    assert "note: the data is upgraded from version 1.24 to 28.4, which cannot be undone" in done.output
     shutil.rmtree(mesh / "assignments/athens")
-    version = "1.26.0"
+    version = "28.5.0"
     done = adopt(mesh, source=modified_inspect_file(mesh, change))
-    assert "version 1.26 or later in modules/gitea/module.yaml" in done.output
+    assert "version 28.5 or later in modules/gitea/module.yaml" in done.output
     assert "gitea" not in written_assignments(mesh)
 
 

@@ -20,7 +20,7 @@ services:
       db:
         condition: service_healthy
   db:
-    image: postgres:17.6
+    image: postgres:17.12
     restart: always
     environment:
       - POSTGRES_USER=gitea
