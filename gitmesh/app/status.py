@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from msgspec import Struct, ValidationError, convert
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
+from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import RepoError
+from gitmesh.repo.load.mesh_file import notify_of
+from gitmesh.repo.yaml.document import read
 from gitmesh.report.expiry import first_expired
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus
-from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
 class StaleError(CommandError):
-    """The deployment on origin has expired or fails verification."""
+    """The deployment on origin has expired, fails verification, or needs a newer gitmesh."""
 
     exit_code = 75
 
@@ -40,6 +45,10 @@ def status_errors(repo: Path | None) -> Iterator[None]:
     except RepoError as error:
         raise CommandError(error.message, error.command) from None
     except VerificationError as error:
+        if error.why in (VerificationReason.VERSION, VerificationReason.MIN_CLIENT):
+            raise StaleError(
+                f"this machine cannot read the mesh's status: {error}\nsee docs/how-to/upgrade.md"
+            ) from None
         stale = f"stale: {error}; the nodes keep running their last accepted deployment"
         raise StaleError(stale, "gitmesh deploy") from None
 
@@ -88,10 +97,31 @@ def notify_webhooks(repo: Path | None, overview: Overview | CommandError, histor
     from gitmesh.app.nodes.notify import notify  # imported late because only --notify needs it
     from gitmesh.report.notices import problems_in, status_unavailable
 
-    mesh = open_readable(repo).mesh
-    if not mesh.notify:
+    name, webhooks = _read_webhooks(repo)
+    if not webhooks:
         raise CommandError("mesh.yaml lists no webhooks under `notify`", "gitmesh schema mesh")
     seen = (
         status_unavailable(overview.message) if isinstance(overview, CommandError) else problems_in(overview)
     )
-    yield from notify(mesh.name, mesh.notify, seen, history, int(time.time()))
+    yield from notify(name, webhooks, seen, history, int(time.time()))
+
+
+class _AlertSettings(Struct, frozen=True):
+    """The keys of mesh.yaml that an alert needs."""
+
+    mesh: str
+    notify: str | dict[str, str]
+
+
+def _read_webhooks(repo: Path | None) -> tuple[str, Mapping[str, str]]:
+    """Return the mesh's name and webhooks, even if a later release wrote its record or mesh.yaml."""
+    with suppress(RepoError):
+        mesh = open_readable(repo).mesh
+        if mesh.id:
+            return mesh.name, mesh.notify
+    document, _ = read("mesh.yaml", open_settings(repo).files.get("mesh.yaml", b""))
+    try:
+        settings = convert(document, _AlertSettings)
+    except ValidationError:
+        return "", {}
+    return settings.mesh, notify_of(document)

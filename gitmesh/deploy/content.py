@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
-from msgspec import json
+from msgspec import Struct, json
 
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.network import build_network
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.format_versions import V0_3, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
@@ -102,6 +102,18 @@ def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
 def unverified_record(files: Mapping[str, bytes]) -> Record:
     """Decode the record in a deploy's files without checking its digest."""
     return from_json(canonical.decode(files[RECORD_PATH], size_limits.RECORD))
+
+
+class _RecordFormats(Struct, frozen=True):
+    """One key of the record, which is slow to decode in full."""
+
+    formats: str = FIRST_RELEASE
+
+
+def announced_formats(files: Mapping[str, bytes]) -> str | None:
+    """Return the `formats` of the deploy that publishes `files`. Formats before 0.4.0 lack that key."""
+    formats = json.decode(files[RECORD_PATH], type=_RecordFormats).formats
+    return formats if can_read(formats, V0_4) else None
 
 
 def approved_record(files: Mapping[str, bytes], head: Head) -> Record:

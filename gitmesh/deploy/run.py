@@ -27,7 +27,7 @@ from gitmesh.deploy.blockers import (
     pending_root_in,
 )
 from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
-from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, approved_files, bound_files
+from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, announced_formats, approved_files, bound_files
 from gitmesh.deploy.incremental import update_deploy_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import ApprovalQueue, build_approval, fetch_pending, same_content
@@ -455,6 +455,7 @@ class Controller(Struct, frozen=True):
             expires=remote_state.time + min(DEPLOY_LIFE, root.limits.deploy_max_age),
             rollout=rollout,
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
+            formats=announced_formats(files),
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
         complete = merge_files(files, remote_state.roots, documents)

@@ -10,8 +10,9 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import ClassVar, Protocol, TypeVar
 
+from gitmesh import __version__
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.codec import VERSION, DecodeError, decode_document, encode_document
+from gitmesh.core.model.codec import VERSION, DecodeError, decode, decode_document, encode_document
 from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.trust import canonical
@@ -19,9 +20,14 @@ from gitmesh.trust.canonical import NotCanonicalError
 from gitmesh.trust.documents import Slice, Slices
 from gitmesh.trust.envelope import DocumentKind, open_envelope, read_unverified, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
+from gitmesh.trust.fields import Release
 from gitmesh.trust.keys import Signer
 from gitmesh.trust.parts import EMPTY, SLICE, Layout, join_document, split_document, without_parts
 from gitmesh.trust.sshsig import VerifyingKey
+
+_VERSION_WITH_FORMATS = 2
+"""The `v` of a deploy that has `formats`. It makes releases before 0.4.0 ask for an upgrade, whereas the
+unknown key alone would make them report a damaged document."""
 
 
 class SignedDocument(Protocol):
@@ -41,7 +47,10 @@ Noun = TypeVar("Noun")
 
 
 def payload_of(document: SignedDocument) -> dict[str, Json]:
-    return encode_document(document, strict=True)
+    payload = encode_document(document, strict=True)
+    if document.KIND is DocumentKind.DEPLOY and "formats" in payload:
+        payload["v"] = _VERSION_WITH_FORMATS
+    return payload
 
 
 def sign_document(document: SignedDocument, keys: Sequence[Signer]) -> bytes:
@@ -54,7 +63,25 @@ def sign_document(document: SignedDocument, keys: Sequence[Signer]) -> bytes:
 
 def from_payload(kind: type[Document], payload: Mapping[str, Json]) -> Document:
     """Decode an envelope's payload as `kind`. Raises `VerificationError`: version, malformed."""
+    if kind.KIND is DocumentKind.DEPLOY and "formats" in payload:
+        _check_formats(payload["formats"])
+        check_version(payload, kind.KIND, _VERSION_WITH_FORMATS)
+        payload = {**payload, "v": VERSION}
     return _decode_versioned(kind, payload, kind.KIND)
+
+
+def _check_formats(value: Json) -> None:
+    """Raise `VerificationError` unless this release can read a deploy's `formats`."""
+    try:
+        formats = decode(Release, value, "deploy.formats", strict=True)
+    except DecodeError as error:
+        raise VerificationError(VerificationReason.MALFORMED, str(error)) from None
+    if not can_read(__version__, formats):
+        raise VerificationError(
+            VerificationReason.VERSION,
+            f"uses the formats of gitmesh {formats}, but {__version__} is installed; upgrade gitmesh",
+            document=DocumentKind.DEPLOY,
+        )
 
 
 def _decode_versioned(kind: type[Noun], payload: Json, name: str) -> Noun:
@@ -65,17 +92,17 @@ def _decode_versioned(kind: type[Noun], payload: Json, name: str) -> Noun:
         raise VerificationError(VerificationReason.MALFORMED, str(error)) from None
 
 
-def check_version(payload: Json, name: str) -> None:
+def check_version(payload: Json, name: str, supported: int = VERSION) -> None:
     """Raise `VerificationError` if the payload's format version is missing or unsupported (S65)."""
     version = payload.get("v") if isinstance(payload, dict) else None
     if type(version) is not int:
         raise VerificationError(
             VerificationReason.MALFORMED, "the format version `v` is missing", document=name
         )
-    if version != VERSION:
+    if version != supported:
         raise VerificationError(
             VerificationReason.VERSION,
-            f"uses format {version}, but this gitmesh reads format {VERSION}; upgrade gitmesh",
+            f"uses format {version}, but this gitmesh reads format {supported}; upgrade gitmesh",
             document=name,
         )
 

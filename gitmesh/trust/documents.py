@@ -168,6 +168,9 @@ class Deploy(Struct, frozen=True):
     (D9), assignments that stopped on their old node, and purged orphans (`o3`, D5).
     `gitea@athens:not-started` means that the node still lacks the image for an upgrade (G8). The next
     resolution uses these published facts, so anyone can reproduce it.
+
+    Since 0.4.0, `formats` names the oldest release that can read the deployment. Every reader verifies this
+    document first, so an older one stops here instead of misreading the others.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.DEPLOY
@@ -181,6 +184,7 @@ class Deploy(Struct, frozen=True):
     expires: Time
     rollout: Rollout | None = None
     confirmed: tuple[Confirmed, ...] | None = None
+    formats: Release | None = None
 
 
 class NodeState(StrEnum):

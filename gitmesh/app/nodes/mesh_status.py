@@ -60,7 +60,7 @@ from gitmesh.trust.declaration_bytes import read_outline
 from gitmesh.trust.documents import MOVED_REF, NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.vault_index import VaultIndex
-from gitmesh.trust.verify import Bundle, Head, open_declaration_among, verify_report
+from gitmesh.trust.verify import Bundle, Head, open_declaration_among, open_slice_among, verify_report
 
 Files = Mapping[str, bytes]
 _MAIN = "refs/heads/main"
@@ -86,6 +86,14 @@ class PublishedMesh(Struct, frozen=True, dict=True):
         if node not in self._slices:
             self._slices[node] = approved_slice(self.branch, self.head.approval, node)
         return self._slices[node]
+
+    def check_slice(self, node: str) -> None:
+        """Raise `VerificationError` if the node may be approved, but its slice cannot be read."""
+        try:
+            open_slice_among(self.branch, self.head.approval, node)
+        except VerificationError as error:
+            if error.why is not VerificationReason.NOT_IN_MESH:
+                raise
 
     @cached_property
     def _slices(self) -> dict[str, Slice | None]:
@@ -211,7 +219,7 @@ def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool)
 def _verify_published(
     checkout: Checkout, branch: Files, main: str, mail: Mapping[str, Files]
 ) -> PublishedMesh:
-    """Verify the deploy branch against the clone's trust root. An invalid record counts as empty."""
+    """Verify the deploy branch against the clone's trust root. An altered record counts as empty."""
     now = int(time.time())
     trusted = deployed_root(branch, checkout.files, newest_root(checkout.files))
     head = last_valid_head(
@@ -219,7 +227,9 @@ def _verify_published(
     )
     try:
         record = approved_record(branch, head)
-    except VerificationError:
+    except VerificationError as error:
+        if error.why is not VerificationReason.DIGEST:
+            raise
         record = EMPTY
     return PublishedMesh(
         checkout=checkout, branch=branch, head=head, record=record, main=main, mail=mail, now=now
@@ -463,6 +473,7 @@ def _node_status(
     """Return a node's status from its slice and report."""
     slice_, known = published.slice(name), published.checkout.mesh.nodes.get(name)
     if slice_ is None:
+        published.check_slice(name)  # otherwise, a failing node would pass as one that runs nothing
         enrolled = known is not None and known.keys is not None
         note = "not deployed yet" if enrolled else "has not enrolled"
         # The node may exist only in this clone, and it runs nothing that could fail.

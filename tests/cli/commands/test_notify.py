@@ -7,13 +7,10 @@ import os
 import re
 import shutil
 import subprocess
-import threading
 import time
 import urllib.request
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -29,6 +26,7 @@ from tests.deploy.test_root_expires import renew_root
 from tests.host.servers import free_port
 from tests.host.settled_mesh import origin_offline
 from tests.real import PROJECT, require
+from tests.webhook import Webhook, serving_webhook
 from tests.world import DAY, NODES, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -37,49 +35,10 @@ FULL = ApplyFailure("postgres@sparta", "disk full")
 MINUTE = 60
 
 
-class Webhook:
-    """A server that records notifications and responds with `code`."""
-
-    def __init__(self) -> None:
-        self.heard: list[dict[str, Any]] = []
-        self.code = 200
-        self.retry_after = ""
-        self.requests = 0
-        hook = self
-
-        class Answer(BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                said = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-                hook.requests += 1
-                if hook.code == 200:
-                    hook.heard.append(said)
-                self.send_response(hook.code)
-                self.send_header("Location", "/elsewhere")
-                self.send_header("Retry-After", hook.retry_after)
-                self.end_headers()
-
-            def log_message(self, *_: object) -> None:
-                """Suppress request logging."""
-
-        self.server = HTTPServer(("127.0.0.1", 0), Answer)
-        self.url = f"http://127.0.0.1:{self.server.server_port}/hook"
-
-    def texts(self) -> list[str]:
-        """Return and clear the received messages."""
-        said = [each["message"] for each in self.heard]
-        self.heard.clear()
-        return said
-
-
 @pytest.fixture
 def webhook() -> Iterator[Webhook]:
-    hook = Webhook()
-    thread = threading.Thread(target=hook.server.serve_forever, args=(0.01,), daemon=True)
-    thread.start()
-    yield hook
-    hook.server.shutdown()
-    hook.server.server_close()
-    thread.join()
+    with serving_webhook() as hook:
+        yield hook
 
 
 @pytest.fixture
