@@ -18,7 +18,7 @@ from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.declare.network import build_network
-from gitmesh.core.declare.route_spec import PortGuards, declared_asks
+from gitmesh.core.declare.route_spec import PortGuards, declared_asks, health_hosts
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AccountSpec,
@@ -42,7 +42,7 @@ from gitmesh.core.model.declaration import (
     assignment_holes,
     holes,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_3, can_read
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, can_read
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import (
@@ -286,6 +286,9 @@ def _build_assignment_spec(
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
         guards=guards.of(assignment.id),
+        health_hosts=health_hosts(resolution.reader, own_bindings, containers)
+        if can_read(resolution.formats, V0_4)
+        else {},
     )
 
 

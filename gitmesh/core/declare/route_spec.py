@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.core.definition.reads import tree_references
-from gitmesh.core.model.declaration import GuardSpec, SecretHole, TextWithHoles
+from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole, TextWithHoles
+from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, ProviderKind, Tree
 from gitmesh.core.model.route import (
@@ -34,6 +35,18 @@ def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:
     if "certificate" in options:
         options["certificate"] = _certificate_path(client)
     return asks | options
+
+
+def health_hosts(
+    reader: FieldReader, bindings: Iterable[Binding], containers: Mapping[str, ContainerSpec]
+) -> dict[str, str]:
+    """Return the route name of each container that has an HTTP check on a routed port."""
+    routes = [each for each in bindings if each.contract.name == "route"]
+    found = {}
+    for name, container in containers.items():
+        if host := routed_host(container, (declared_asks(reader, each) for each in routes)):
+            found[name] = host
+    return found
 
 
 def certificate_files(reader: FieldReader, routes: Iterable[Binding]) -> dict[str, TextWithHoles]:

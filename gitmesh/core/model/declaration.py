@@ -339,6 +339,8 @@ class AssignmentSpec(Struct, frozen=True):
     """Additional addresses for the containers' /etc/hosts, by name."""
     guards: tuple[GuardSpec, ...] = ()
     """The guarded ports that the assignment owns, or that its providers serve to it."""
+    health_hosts: Mapping[str, str] = field(default_factory=dict)
+    """The route name for each container's HTTP check. It is kept here so that it restarts no container."""
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:

@@ -74,11 +74,12 @@ NO_HEALTH_CHECK = Health(HealthState.NONE)
 
 
 class HttpCheck(Struct, frozen=True):
-    """A health check in which a request for `path` must succeed."""
+    """A health check in which a request for `path` must succeed. `host` is the name of the port's route."""
 
     port: int
     path: str
     https: bool = False
+    host: str = ""
 
 
 class TcpCheck(Struct, frozen=True):

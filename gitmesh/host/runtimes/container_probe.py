@@ -1,4 +1,4 @@
-"""Probes a port at a container's own address once, with a total timeout.
+"""Probes a port at a container's own address, with a total timeout for each request.
 
 The response is untrusted: slow or endless output and broken TLS fail the probe.
 """
@@ -9,13 +9,25 @@ import re
 import socket
 import ssl
 import time
+from urllib.parse import urljoin
+
+from msgspec import Struct
 
 from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck
 
 PROBE_TIMEOUT_SECONDS = 5.0
-_MAX_LINE_BYTES = 4096
+_MAX_HEAD_BYTES = 65536
 _STATUS = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})(?: |\r|\n)")
+_LOCATION = re.compile(rb"^location:[ \t]*([!-~]+)", re.IGNORECASE | re.MULTILINE)
+_END_OF_LINE, _END_OF_HEADERS = re.compile(rb"\n"), re.compile(rb"\n\r?\n")
+
+
+class _PublicResponse(Struct, frozen=True):
+    """A response to a visitor. `target` is the absolute URL of a redirect, without its query."""
+
+    status: int
+    target: str = ""
 
 
 def listening_address(spec: ContainerSpec, port: int, container_address: str, node_address: str) -> str:
@@ -31,19 +43,73 @@ def listening_address(spec: ContainerSpec, port: int, container_address: str, no
 
 def probe(check: HttpCheck | TcpCheck, address: str, limit: float = PROBE_TIMEOUT_SECONDS) -> Health:
     """Check that the port accepts a connection and, for HTTP, returns a status below 400."""
-    deadline = time.monotonic() + limit
     try:
-        with socket.create_connection((address, check.port), timeout=limit) as connection:
-            if isinstance(check, TcpCheck):
-                return Health(HealthState.HEALTHY)
-            return _probe_http(check, connection, deadline)
+        if isinstance(check, HttpCheck):
+            return _probe_http(check, address, limit)
+        socket.create_connection((address, check.port), timeout=limit).close()
     except TimeoutError:
         return _unhealthy(f"port {check.port} did not respond within {limit:g} s")
     except OSError as error:
         return _unhealthy(f"port {check.port}: {error.strerror or 'the TLS connection failed'}")
+    return Health(HealthState.HEALTHY)
 
 
-def _probe_http(check: HttpCheck, connection: socket.socket, deadline: float) -> Health:
+def _probe_http(check: HttpCheck, address: str, limit: float) -> Health:
+    # Send the Host header that curl would send inside the container: allow lists may include the port.
+    host = "localhost" if check.port == (443 if check.https else 80) else f"localhost:{check.port}"
+    request = f"GET {check.path} HTTP/1.0\r\nHost: {host}"
+    found = _STATUS.match(_exchange(check, address, request, limit, until=_END_OF_LINE))
+    if found is None:
+        return _unhealthy(f"port {check.port} did not return an HTTP response")
+    status = int(found[1])
+    if check.host and 300 <= status < 500:
+        # Frameworks redirect plain HTTP and reject unknown hosts before any application code runs.
+        status = _status_for_visitors(check, address, limit) or status
+    return _unhealthy(f"HTTP {status} at {check.path}") if status >= 400 else Health(HealthState.HEALTHY)
+
+
+def _status_for_visitors(check: HttpCheck, address: str, limit: float) -> int | None:
+    """Return the page's status under the route's name, or None if the response proves nothing.
+
+    The probe lacks a visitor's credentials and cookies, and the proxy's address. A working site may therefore
+    refuse it, redirect it in a loop, or fail on a later page.
+    """
+    path, separator, query = check.path.partition("?")
+    other_spelling = path.removesuffix("/") if path.endswith("/") else f"{path}/"
+    origin = f"https://{check.host}"
+    try:
+        response = _visit(check, address, check.path, limit)
+        if other_spelling and response.target == origin + other_spelling:
+            response = _visit(check, address, other_spelling + separator + query, limit)
+    except (OSError, ValueError):
+        return None
+    is_loop = response.target in (origin + path, origin + other_spelling)
+    return None if is_loop or 400 <= response.status < 500 else response.status
+
+
+def _visit(check: HttpCheck, address: str, path: str, limit: float) -> _PublicResponse:
+    """Request `path` with the headers that the edge sends. Raises ValueError for a malformed response."""
+    request = (
+        f"GET {path} HTTP/1.0\r\nHost: {check.host}\r\nX-Forwarded-Host: {check.host}\r\n"
+        "X-Forwarded-Proto: https\r\nX-Forwarded-For: 127.0.0.1"
+    )
+    head = _exchange(check, address, request, limit, until=_END_OF_HEADERS)
+    found, location = _STATUS.match(head), _LOCATION.search(head)
+    if found is None:
+        raise ValueError("not an HTTP response")
+    status = int(found[1])
+    if location is None or not 300 <= status < 400:
+        return _PublicResponse(status)
+    target = urljoin(f"https://{check.host}{path}", location[1].decode())
+    return _PublicResponse(status, target.partition("?")[0])
+
+
+def _exchange(
+    check: HttpCheck, address: str, request: str, limit: float, *, until: re.Pattern[bytes]
+) -> bytes:
+    """Send `request`, and return the start of the response up to and including the first match of `until`."""
+    deadline = time.monotonic() + limit
+    connection = socket.create_connection((address, check.port), timeout=limit)
     if check.https:
         # No certificate covers the container's address, and the probe only checks liveness.
         context = ssl.create_default_context()
@@ -51,28 +117,16 @@ def _probe_http(check: HttpCheck, connection: socket.socket, deadline: float) ->
         context.verify_mode = ssl.CERT_NONE
         connection = context.wrap_socket(connection)
     with connection:
-        # Send the Host header that curl would send inside the container: allow lists may include the port.
-        host = "localhost" if check.port == (443 if check.https else 80) else f"localhost:{check.port}"
-        request = f"GET {check.path} HTTP/1.0\r\nHost: {host}\r\nUser-Agent: gitmesh\r\nAccept: */*\r\n\r\n"
         connection.settimeout(_remaining_seconds(deadline))
-        connection.sendall(request.encode())
-        status = _STATUS.match(_read_first_line(connection, deadline))
-    if status is None:
-        return _unhealthy(f"port {check.port} did not return an HTTP response")
-    if int(status[1]) >= 400:
-        return _unhealthy(f"HTTP {int(status[1])} at {check.path}")
-    return Health(HealthState.HEALTHY)
-
-
-def _read_first_line(connection: socket.socket, deadline: float) -> bytes:
-    response = b""
-    while b"\n" not in response and len(response) < _MAX_LINE_BYTES:
-        connection.settimeout(_remaining_seconds(deadline))
-        chunk = connection.recv(_MAX_LINE_BYTES)
-        if not chunk:
-            break
-        response += chunk
-    return response
+        connection.sendall(f"{request}\r\nUser-Agent: gitmesh\r\nAccept: */*\r\n\r\n".encode())
+        response = b""
+        while not (end := until.search(response)) and len(response) < _MAX_HEAD_BYTES:
+            connection.settimeout(_remaining_seconds(deadline))
+            chunk = connection.recv(_MAX_HEAD_BYTES)
+            if not chunk:
+                break
+            response += chunk
+    return response[: end.end()] if end else response
 
 
 def _remaining_seconds(deadline: float) -> float:

@@ -26,6 +26,7 @@ from gitmesh.core.model.health import (
     health_from_uptime,
     health_timeout,
 )
+from gitmesh.core.model.health_hosts import host_at_local_edge
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.schedule import job_timeout, zone_of
@@ -551,7 +552,7 @@ class PodmanRuntime:
         )
         if before is not None and uptime > 2 * before:
             restarts = 0  # it has run much longer than last time, so the cause of the crash is fixed
-        health = self._run_health_check(spec, instance, uptime, restarts)
+        health = self._run_health_check(filled, container, instance, uptime, restarts)
         if health.works:
             dead = ", ".join(f"{address}:{port}" for address, port in self._blocked_ports(spec, instance))
             why = f"traffic to {dead} does not reach the container"
@@ -563,14 +564,18 @@ class PodmanRuntime:
         return replace(health, lines=last_run(unit).lines) if restarts else health
 
     def _run_health_check(
-        self, spec: ContainerSpec, instance: PodmanContainer, uptime: int, restarts: int
+        self, filled: FilledAssignment, container: str, instance: PodmanContainer, uptime: int, restarts: int
     ) -> Health:
         """Return health from a port probe (kept for the snapshot), podman's last check, or uptime."""
+        spec = filled.containers[container].spec
         check = health_check_of(spec)
+        if isinstance(check, HttpCheck):
+            host = filled.spec.health_hosts.get(container) or host_at_local_edge(self._declaration, spec)
+            check = replace(check, host=host)
         if isinstance(check, HttpCheck | TcpCheck):
             with self._state_lock:
                 address = self._probe_address(spec, check.port, instance)
-            how = (check.path, check.https) if isinstance(check, HttpCheck) else ()
+            how = (check.path, check.https, check.host) if isinstance(check, HttpCheck) else ()
             self._probed.append(ProbeTarget(address, check.port, *how))
             return probe(check, address)
         if instance.tried:

@@ -76,6 +76,7 @@ class ProbeTarget(Struct, frozen=True):
     port: int
     path: str = ""
     https: bool = False
+    host: str = ""
 
 
 class PodmanSnapshot(Struct, frozen=True):
@@ -120,7 +121,9 @@ class PodmanSnapshot(Struct, frozen=True):
 
         def still_responds(target: ProbeTarget) -> bool:
             check = (
-                HttpCheck(target.port, target.path, target.https) if target.path else TcpCheck(target.port)
+                HttpCheck(target.port, target.path, target.https, target.host)
+                if target.path
+                else TcpCheck(target.port)
             )
             return probe(check, target.address).works
 

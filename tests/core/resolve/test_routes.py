@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from functools import cache
 
 import pytest
@@ -10,6 +11,8 @@ import pytest
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.declaration import ConsumerSpec, GuardSpec
+from gitmesh.core.model.format_versions import FORMAT_RELEASES
+from gitmesh.core.model.health_hosts import host_at_local_edge
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.review import changed_values
@@ -113,7 +116,7 @@ def test_sign_in_is_refused_unless_it_can_be_enforced() -> None:
             dict.fromkeys((GATE_FILE, "modules/gate/module.yaml", "contracts/forward-auth.yaml"), ""),
             Code.NO_PROVIDER,
         ),
-        ({"mesh.yaml": base()["mesh.yaml"].replace("0.3.0", "0.2.0")}, Code.RELEASE_NEEDED),
+        ({"mesh.yaml": base()["mesh.yaml"].replace(FORMAT_RELEASES[-1], "0.2.0")}, Code.RELEASE_NEEDED),
         ({caddy: base()[caddy].partition("    provisioner:")[0]}, Code.ROUTE_BAD),
     ):
         assert codes(resolved({"sign-in": True}, files)) == [code]
@@ -197,3 +200,36 @@ def test_guarded_port_is_open_only_to_wired_nodes(uses: list[str], gate: str, no
         build_declarations(select_nodes(resolution, affected))["athens"].assignments["app@athens"].guards
         == guards
     )
+
+
+def with_health_check(port: object, release: str) -> dict[str, str]:
+    return {
+        "modules/app/module.yaml": APP.replace(
+            "publish:", f"health: {{http: {{port: {port}, path: /}}}}, publish:"
+        ),
+        "mesh.yaml": re.sub(r"(?m)^gitmesh:.*", f"gitmesh: '{release}'", base()["mesh.yaml"]),
+    }
+
+
+@pytest.mark.parametrize(("port", "hosts"), [("http", {"main": "app.example.org"}), (9000, {})])
+def test_health_check_learns_the_route_name_without_a_restart(port: object, hosts: dict[str, str]) -> None:
+    before, after = (resolved({}, with_health_check(port, each)) for each in ("0.3.0", "0.4.0"))
+    old, new = (build_declarations(each)["athens"].assignments["app@athens"] for each in (before, after))
+    assert (old.health_hosts, new.health_hosts) == ({}, hosts)
+    assert old.containers == new.containers
+
+
+def test_new_route_name_reaches_the_health_check() -> None:
+    files = with_health_check("http", "0.4.0")
+    before, after = resolved({}, files), resolved({"name": "new.example.org"}, files)
+    affected = select_nodes(after, affected_nodes(digest_inputs(before), digest_inputs(after)))
+    spec = build_declarations(affected)["athens"].assignments["app@athens"]
+    assert spec.health_hosts == {"main": "new.example.org"}
+
+
+def test_older_formats_take_the_route_name_from_a_local_edge() -> None:
+    local = {"assignments/delphi/app.yaml": assignment({"name": "Local.example.org"})}
+    declared = build_declarations(resolved({}, with_health_check("http", "0.3.0") | local))
+    for node, host in (("delphi", "local.example.org"), ("athens", "")):
+        container = declared[node].assignments[f"app@{node}"].containers["main"]
+        assert host_at_local_edge(declared[node], container) == host

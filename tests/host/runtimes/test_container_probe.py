@@ -74,6 +74,42 @@ def test_http(answer: bytes, why: str) -> None:
     assert "GMCANARY" not in health.why
 
 
+@pytest.mark.parametrize(
+    ("local", "public", "works"),
+    [
+        ("301 https://localhost/up", {"/up": "500"}, False),
+        ("301 https://localhost/up", {"/up": "200"}, True),
+        ("301 /up/", {"/up": "301 /up/", "/up/": "503"}, False),
+        ("400", {"/up": "200"}, True),
+        ("400", {"/up": "302 /login"}, True),
+        ("400", {"/up": "301 https://app.example.org/up/", "/up/": "200"}, True),
+        ("400", {"/up": "301 https://app.example.org/up"}, False),
+        ("400", {"/up": "500"}, False),
+        ("400", {"/up": "404"}, False),
+        ("503", {"/up": "302 /login"}, False),
+        # These sites may work for visitors, who have credentials and cookies and come from the proxy.
+        ("200", {"/up": "500"}, True),
+        ("301 https://localhost/up", {"/up": "401"}, True),
+        ("301 https://localhost/up", {"/up": "301 https://app.example.org/up"}, True),
+        ("301 https://localhost/up", {"/up": "garbage"}, True),
+        ("302 /login", {"/up": "302 /login", "/login": "500"}, True),
+        ("302 /login", {"/up": "302 https://other.example.org/up/", "/up/": "500"}, True),
+        ("302 /login", {"/up": "302 https://["}, True),
+    ],
+)
+def test_routed_port_is_also_requested_as_a_visitor(local: str, public: dict[str, str], works: bool) -> None:
+    def answer(connection: socket.socket) -> None:
+        request = connection.recv(4096).decode()
+        is_public = {"Host: app.example.org", "X-Forwarded-Proto: https"} <= set(request.splitlines())
+        status, _, location = (public[request.split()[1]] if is_public else local).partition(" ")
+        connection.sendall(
+            f"HTTP/1.1 {status}\r\nX-Policy: {'x' * 9000}\r\nlocation: {location}\r\n\r\n".encode()
+        )
+
+    with server(answer) as port:
+        assert probe(HttpCheck(port, "/up", host="app.example.org"), HOST).works is works
+
+
 def test_closed_port_is_unhealthy() -> None:
     with socket.create_server((HOST, 0)) as listening:
         port = listening.getsockname()[1]
