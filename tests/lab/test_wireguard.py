@@ -75,6 +75,21 @@ def test_database_is_reachable_only_through_the_tunnel(tmp_path: Path) -> None:
         assert address == "10.213.4.2" and delphi.reaches(address, int(port))
         assert not delphi.reaches(f"{WORLD}.12", int(port))
 
+        def is_open_outside_the_tunnel() -> bool:
+            delphi.shell(f"ip route add {address}/32 via {WORLD}.12")
+            is_open = delphi.reaches(address, int(port))
+            delphi.shell(f"ip route delete {address}/32")
+            return is_open
+
+        # A node from an earlier release has no guard, and gains it without restarting anything.
+        assert not is_open_outside_the_tunnel()
+        containers = sparta.shell("podman ps --quiet")
+        sparta.shell("find /usr/local /run -xdev -name 'gitmesh-guard*' -delete && systemctl daemon-reload")
+        sparta.shell("nft delete table inet gitmesh_guard && rm -f /run/gitmesh/glance.json")
+        assert is_open_outside_the_tunnel()
+        sparta.shell("systemctl start gitmesh.service", check=False)
+        assert not is_open_outside_the_tunnel() and sparta.shell("podman ps --quiet") == containers
+
         # An unknown peer is removed without recreating the interface.
         index = sparta.shell("ip -oneline link show gitmesh")
         sparta.shell("wg set gitmesh peer $(wg genkey | wg pubkey) allowed-ips 10.213.4.9/32")
@@ -88,8 +103,15 @@ def test_database_is_reachable_only_through_the_tunnel(tmp_path: Path) -> None:
         house.until("it signs in again, without a pull", signs_in, within=90)
         assert sparta.shell("systemctl show --value -p NRestarts hellas.postgres.postgres").strip() == "0"
         assert house.doctor("sparta")["WireGuard"] == "ok"
+        assert not is_open_outside_the_tunnel()
+        sparta.shell("systemctl unmask nftables && systemctl start nftables && systemctl reload nftables")
+        assert address in sparta.shell("nft list table inet gitmesh_guard")
+        sparta.shell("nft flush ruleset && systemctl start gitmesh.service", check=False)
+        house.until("it signs in after a firewall reload", signs_in, within=90)
+        assert not is_open_outside_the_tunnel()
 
         sparta.shell("gitmesh leave --yes")
         assert "gitmesh" not in sparta.shell("ip -brief link; ls /etc/wireguard /etc/systemd/system/*.wants")
+        assert "gitmesh" not in sparta.shell("nft list tables")
         delphi.shell(f"systemctl restart {SERVICE}")
         assert f"UDP port 51830 in the firewall of {WORLD}.12" in delphi.shell("gitmesh doctor", check=False)

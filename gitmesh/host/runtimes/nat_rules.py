@@ -33,7 +33,7 @@ def lacks_guard_rules() -> bool:
     """Return whether `port_guard` is installed but its rules are gone. Raises `ContainerError`."""
     return (
         Path("/", GUARD_SCRIPT).exists()
-        and "reject" not in run("nft", "list", "table", "inet", GUARD_TABLE).stdout
+        and "accept" not in run("nft", "list", "table", "inet", GUARD_TABLE).stdout
     )
 
 

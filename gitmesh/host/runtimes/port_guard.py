@@ -1,4 +1,7 @@
-"""Closes the ports behind protected routes to everything that is not wired to them, with nftables.
+"""Closes private ports with nftables.
+
+On a WireGuard node, other machines reach private ports only through the tunnel. The port behind a protected
+route is also closed to everything that is not wired to it.
 
 A node masquerades its containers, so the service's node can tell only which node a connection comes from.
 The nodes that it admits therefore filter too, by the bridge of each assignment. A node's own processes are
@@ -13,19 +16,24 @@ from __future__ import annotations
 import socket
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from pathlib import Path
 
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, has_systemd, run, systemctl
+from gitmesh.host.node.routes import ROUTES, default_interfaces
+from gitmesh.host.node.wireguard import INTERFACE
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
 
 _RULES = "run/gitmesh-guard.nft"
 _LOADED = "run/gitmesh/guard"
 """A copy of the script that a pull last ran successfully."""
+_LOCAL_BRIDGES = ("podman", "cni", "docker", "br-", "virbr", "lxcbr", "lxdbr", "incusbr")
+"""Name prefixes of the bridges that lead to this machine's containers and virtual machines."""
 _SCRIPT = """\
 #!/bin/sh
-# Written by gitmesh. Closes the ports behind routes that have sign-in or an allow-list.
+# Written by gitmesh. Closes private ports outside WireGuard, and the ports behind protected routes.
 set -e
 exec 9>/{rules}.lock
 flock 9
@@ -33,10 +41,14 @@ networks=$({podman} network ls --format '{{{{.Name}}}} {{{{.NetworkInterface}}}}
 bridge() {{
   echo "$networks" | awk -v name="$1" '$1 == name {{ it = $2 }} END {{ print it ? it : "none" }}'
 }}
+mesh_bridges=$(echo "$networks" | awk 'index($1, "{mesh}.") == 1 {{ printf "\\"%s\\", ", $2 }}')
 cat >/{rules} <<END
 table inet {table}
 delete table inet {table}
 table inet {table} {{
+  chain private {{
+    {private}
+  }}
   chain published {{
     type filter hook prerouting priority dstnat - 10
     iifname "lo" accept
@@ -57,8 +69,11 @@ _RESTORE = f"-/bin/sh -c '! test -e /{_RULES} || nft -f /{_RULES}'"
 """Debian's nftables.service flushes all tables."""
 
 
-def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec]) -> dict[str, str]:
-    """Return the script and its drop-ins by path, or nothing if the node has no guarded port to filter."""
+def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: str | None) -> dict[str, str]:
+    """Return the script and its drop-ins by path, or nothing if the node has no port to filter.
+
+    `tunnel` is the node's WireGuard address, if it has one.
+    """
     bridges = {id_: f'"$(bridge {owner.unit(id_)})"' for id_ in specs}
     clients: dict[tuple[str, int], set[str]] = {}
     for id_, spec in specs.items():
@@ -66,16 +81,22 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec]) -> dict[s
         ports = [(each.address, port) for each in consumers for port in each.guarded]
         for at in (*ports, *((each.address, each.port) for each in spec.guards)):
             clients.setdefault(at, set()).add(bridges[id_])
-    if not clients:
+    if not clients and tunnel is None:
         return {}
     own = [(id_, each) for id_, spec in sorted(specs.items()) for each in spec.guards if each.sources]
     sources = {(each.address, each.port): each.sources for _, each in own}
     protected = dict(own).keys()
-    published = (
+    published = [
         rule for at in sorted(clients) for rule in _port_rules(*at, clients[at], sources.get(at, ()))
-    )
-    direct = (f"oifname {bridges[id_]} iifname != {bridges[id_]} reject" for id_ in protected)
+    ]
+    direct = [f"oifname {bridges[id_]} iifname != {bridges[id_]} reject" for id_ in protected]
+    if tunnel is not None:
+        # Linux accepts packets for any of its addresses on any interface, and forwards those for containers.
+        published.insert(0, f"ip daddr {tunnel} jump private")
+        direct.insert(0, 'oifname { $mesh_bridges "none" } jump private')
     script = _SCRIPT.format(
+        mesh=owner.name,
+        private="\n    ".join(_private_rules()),
         podman=PODMAN,
         rules=_RULES,
         table=GUARD_TABLE,
@@ -96,6 +117,16 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec]) -> dict[s
             hooks[owner.service(id_, name)] = f"ExecStartPre={command}"
     drop_ins = {f"{UNITS}/{unit}.d/{GUARD_DROP_IN}": f"[Service]\n{lines}\n" for unit, lines in hooks.items()}
     return {GUARD_SCRIPT: script, **drop_ins}
+
+
+def _private_rules() -> Iterator[str]:
+    """Yield the rules that drop a packet unless it comes from the tunnel or from a local container."""
+    for uplink in default_interfaces(Path(ROUTES).read_text(errors="replace")):
+        if uplink.startswith(_LOCAL_BRIDGES):  # such as br-lan, which is not one of Docker's
+            yield f'iifname "{uplink}" drop'
+    yield f'iifname "{INTERFACE}" return'
+    yield from (f'iifname "{each}*" return' for each in _LOCAL_BRIDGES)
+    yield "drop"
 
 
 def _port_rules(address: str, port: int, bridges: Collection[str], sources: Collection[str]) -> Iterator[str]:

@@ -100,13 +100,14 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
     if not runtime.starts_containers:
         return []
     specs = dict(declaration.assignments)
+    tunnel = None if declaration.wireguard is None else declaration.address
     try:
         for id_ in set(node.applied_ids()) - specs.keys() if node.root.exists(GUARD_SCRIPT) else ():
             if (earlier := node.applied_declaration(id_)) and id_ in earlier.assignments:
                 specs[id_] = earlier.assignments[id_]
-        install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs))
+        install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs, tunnel))
     except (ContainerError, OSError) as error:
-        return [ApplyFailure("nftables", f"cannot close the ports behind protected routes: {error}")]
+        return [ApplyFailure("nftables", f"cannot close the private ports: {error}")]
     return []
 
 

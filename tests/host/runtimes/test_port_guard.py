@@ -1,0 +1,83 @@
+"""The guard's script against real nftables, between network namespaces."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.host.runtimes import port_guard
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
+from gitmesh.host.runtimes.units import MeshOwner
+from tests.real import require
+
+pytestmark = pytest.mark.real
+TUNNEL = "10.213.0.1"
+NETWORK = f"""
+mount -t tmpfs none /run
+ip link set lo up
+echo 1 > /proc/sys/net/ipv4/ip_forward
+# Each namespace is named after the node's interface that leads to it.
+attach() {{
+  ip netns add $1
+  ip link add $1 type veth peer name eth0 netns $1
+  ip address add $2.1/24 dev $1
+  ip link set $1 up
+  ip -n $1 address add $2.2/24 dev eth0
+  ip -n $1 link set eth0 up
+  ip -n $1 route add default via $2.1
+}}
+attach gitmesh 10.213.0
+attach podman1 10.89.1
+attach podman2 10.89.2
+attach br-0123456789ab 172.18.0
+attach eth1 192.0.2
+attach br-lan 198.51.100
+ip netns exec podman1 busybox httpd -p 80 -h /run
+ip netns exec podman2 busybox httpd -p 80 -h /run
+ip netns exec eth1 busybox httpd -p 80 -h /run
+busybox httpd -p {TUNNEL}:2019 -h /run
+nft 'table ip published {{ chain ports {{ type nat hook prerouting priority dstnat
+  ip daddr {TUNNEL} tcp dport 31001 dnat to 10.89.1.2:80
+  tcp dport 443 dnat to 10.89.1.2:80
+}}; }}'
+ip netns attach node $$
+try() {{ if ip netns exec $1 timeout 3 bash -c ": </dev/tcp/$2/$3"; then echo $*; fi; }}
+"""
+PRIVATE = (f"{TUNNEL} 31001", f"{TUNNEL} 2019", "10.89.1.2 80")
+CLOSED = {f"{client} {port}" for client in ("eth1", "br-lan") for port in PRIVATE}
+OPEN = {
+    *(f"{client} {port}" for client in ("gitmesh", "podman2", "br-0123456789ab") for port in PRIVATE),
+    f"node {TUNNEL} 2019",
+    "node 10.89.1.2 80",
+    "eth1 192.0.2.1 443",  # a public port
+    "eth1 10.89.2.2 80",  # a container that is not the mesh's
+    "podman1 192.0.2.2 80",
+}
+
+
+def connections_after(script: str) -> set[str]:
+    """Run `script` on a new node, and return the connections that succeed."""
+    attempts = "".join(f"try {each} &\n" for each in OPEN | CLOSED)
+    isolated = ("unshare", "--net", "--mount-proc", "--pid", "--kill-child")
+    commands = f"{NETWORK}{script}\n{attempts}wait"
+    done = subprocess.run([*isolated, "sh", "-ec", commands], stdout=subprocess.PIPE, text=True, check=True)
+    return set(done.stdout.splitlines())
+
+
+def test_private_ports_are_closed_outside_wireguard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    has_programs = all(map(shutil.which, ("nft", "ip", "busybox")))
+    require(
+        has_programs and os.geteuid() == 0, "filtering packets needs root, nftables, iproute2 and busybox"
+    )
+    routes = tmp_path / "route"
+    routes.write_text("br-lan\t00000000\t026433C6\t0003\t0\t0\t0\t00000000\t0\t0\t0\n")
+    monkeypatch.setattr(port_guard, "ROUTES", routes)
+    monkeypatch.setattr(port_guard, "PODMAN", "sh -c 'echo hellas.db podman1; echo other podman2'")
+    files = port_guard.guard_files(MeshOwner("id", "hellas"), {"db@athens": AssignmentSpec("db")}, TUNNEL)
+    assert connections_after("") == OPEN | CLOSED
+    assert connections_after(files[GUARD_SCRIPT]) == OPEN
