@@ -60,7 +60,7 @@ START_MARIADB = """\
 #!/bin/sh
 set -- --no-defaults --datadir=/var/lib/mysql --socket=/tmp/socket
 mariadb-install-db "$@" --force --auth-root-authentication-method=normal --skip-test-db
-echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $START_MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION;" >/tmp/q
+echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION;" >/tmp/q
 exec mariadbd "$@" --init-file=/tmp/q --skip-name-resolve
 """
 MEASURED_RUN = """\
