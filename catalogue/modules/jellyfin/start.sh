@@ -32,6 +32,7 @@ fi
 
 # This step has its own marker, so that it also runs after an interrupted first start.
 if [ -e "$config/loopback-only" ]; then
+    # shellcheck disable=SC2086 # one argument per address
     write_network KnownProxies $MESH_PROXIES
     rm "$config/loopback-only"
 fi

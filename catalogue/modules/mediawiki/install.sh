@@ -3,6 +3,7 @@
 set -eu
 
 # The installer creates the main page last, so an installation without pages is unfinished.
+# shellcheck disable=SC2016 # the variables are PHP's
 pages=$(php -r '
     $password = file_get_contents(getenv("DB_PASSWORD_FILE"));
     $db = new mysqli(getenv("DB_SERVER"), getenv("DB_USER"), $password, getenv("DB_NAME"));

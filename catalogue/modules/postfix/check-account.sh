@@ -1,5 +1,6 @@
 #!/bin/bash
 # Fail if the mail account rejects the login or delays mail. `gitmesh status` shows the output.
+# shellcheck disable=SC2016 # messages quote commands in backticks
 set -euo pipefail
 
 retry='After a correction, this result remains until the next check, in about five minutes.'

@@ -59,7 +59,8 @@ jobs:
       - |
         set -e
         for file in /data/appendonlydir/*.incr.aof; do
-          test -s "$file" && test "$(tail -c 1 "$file" | tr -d '\1-\377' | wc -c)" = 1 || continue
+          test -s "$file" || continue
+          test "$(tail -c 1 "$file" | tr -d '\1-\377' | wc -c)" = 1 || continue
           size=$(stat -c %s "$file") zeros=$(tr '\1-\377' '\n' < "$file" | tail -n 1 | tr -d '\n' | wc -c)
           sleep 1
           test "$size" != "$(stat -c %s "$file")" || truncate -s "$((size - zeros))" "$file"

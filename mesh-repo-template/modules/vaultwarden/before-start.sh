@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Read by the image's own start script, at each start. What was once saved at /admin counts in Vaultwarden before
 # what it is given: a token that was rotated would go on opening that page. So nothing is left saved of what the
 # mesh gives, or gave at the last start; all other settings stay.

@@ -1,5 +1,6 @@
 # Usage: sh check.sh LOG_FORMAT COMMENT_FORMAT [BASE]
 # Checks HEAD, and writes the refusals or the plan from BASE to comment.md.
+# shellcheck shell=sh disable=SC2086 # $command is several words
 for command in 'check --revision HEAD' 'catalogue lint'; do
   gitmesh $command --format "$1" && continue
   status=$?

@@ -1,0 +1,57 @@
+"""Run ShellCheck on the script files outside tests/, and on the scripts inside the bundled modules' YAML."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from gitmesh.catalogue.bundled import definitions, release_files
+from gitmesh.core.model.mesh import Json
+from gitmesh.repo.yaml.document import read
+from tools.software import PROJECT
+
+_FOLDERS = (".ci", "catalogue", "gitmesh", "hooks", "mesh-repo-template")
+_SHEBANG = re.compile(rb"#!.*\b(ba)?sh\b")
+_MESH_REFERENCE = re.compile(r"(?<!\$)\$\{[a-z][\w-]*:[a-z][^}]*\}")
+
+
+def find_script_files() -> Iterator[Path]:
+    for folder in _FOLDERS:
+        for path in sorted((PROJECT / folder).rglob("*")):
+            is_program = path.is_file() and not path.suffix and _SHEBANG.match(path.read_bytes())
+            if is_program or path.suffix == ".sh":
+                yield path
+
+
+def find_inline_scripts(name: str, value: Json) -> Iterator[tuple[str, str]]:
+    """Yield the dotted key and the script of each `sh -c` command or inline file in a module document."""
+    match value:
+        case ["sh" | "bash" as shell, "-c" | "-ec", str(script), *_]:
+            yield name, f"#!/bin/{shell}\n{_MESH_REFERENCE.sub('value', script)}"
+        case str() if _SHEBANG.match(value.encode()):
+            shebang, _, script = value.partition("\n")
+            yield from find_inline_scripts(name, [shebang.rpartition("/")[2], "-c", script])
+        case dict():
+            if value.get("entrypoint") == ["sh", "-c"]:
+                yield from find_inline_scripts(name, ["sh", "-c", *value["command"]])
+            for key, child in value.items():
+                yield from find_inline_scripts(f"{name}.{key}", child)
+
+
+def main() -> int:
+    scripts, files = list(find_script_files()), release_files()
+    with TemporaryDirectory() as folder:
+        for path, module in definitions(files).items():
+            for key, script in find_inline_scripts(module, read(path, files[path])[0]):
+                extracted = Path(folder, key.replace("/", "-"))
+                extracted.write_text(script)
+                scripts.append(extracted)
+        return subprocess.run(["shellcheck", *scripts], check=False).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())
