@@ -5,6 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
@@ -85,7 +86,7 @@ def test_working_directory_is_imported_if_the_mesh_format_supports_it(folder):
 def test_workdir_is_refused_in_an_older_format():
     mesh, path = template_mesh(), "modules/redis/module.yaml"
     files = {
-        "mesh.yaml": mesh.files["mesh.yaml"].replace(b"0.3.0", b"0.2.0"),
+        "mesh.yaml": mesh.files["mesh.yaml"].replace(__version__.encode(), b"0.2.0"),
         path: mesh.files[path].replace(b"\n    image:", b"\n    workdir: /data\n    image:"),
     }
     refusals = mesh.with_files(files).resolve()[1]

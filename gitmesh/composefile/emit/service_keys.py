@@ -17,7 +17,8 @@ from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unknown_options import is_off
 from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
-from gitmesh.core.model.format_versions import V0_3, can_read
+from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
+from gitmesh.core.model.format_versions import can_read
 from gitmesh.core.model.mesh import Json
 
 Container = dict[str, Json]
@@ -158,8 +159,9 @@ def _put_workdir(builder: ModuleBuilder, service: str, value: ComposeValue, cont
         return ""
     if UNSET in path or "$" in path:
         raise UnsupportedValueError("the path contains an unset variable; set it in `.env`")
-    if not can_read(analysis.release, V0_3):
-        raise UnsupportedValueError(f"`workdir` needs `gitmesh: '{V0_3}'` in mesh.yaml")
+    since = KEY_RELEASES[KeyScope.CONTAINER]["workdir"]
+    if not can_read(analysis.release, since):
+        raise UnsupportedValueError(f"`workdir` needs `gitmesh: '{since}'` in mesh.yaml")
     container["workdir"] = path
     return "`workdir`"
 

@@ -10,14 +10,12 @@ from __future__ import annotations
 from functools import lru_cache
 
 from gitmesh.core.model.record import EMPTY, Record
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal
+from gitmesh.core.model.refusal import Fix
 
 FIRST_RELEASE = "0.1.0"
 """A mesh that names no release uses the formats of this release."""
 
 V0_2 = "0.2.0"
-"""docs/reference/repository.md lists the additions of each release."""
-
 V0_3 = "0.3.0"
 V0_4 = "0.4.0"
 
@@ -72,14 +70,3 @@ def raise_release_fix(named: str | None, next_step: str, release: str = V0_2) ->
         return Fix(advice)
     edit = f"\\$a gitmesh: '{release}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{release}'/"
     return Fix(advice, f'sed -i "{edit}" mesh.yaml')
-
-
-def release_needed(subject: str, message: str, at: At, named: str | None, release: str = V0_2) -> Refusal:
-    """Return the refusal for a feature that needs the formats of `release` in a mesh at `named`."""
-    return Refusal(
-        Code.RELEASE_NEEDED,
-        subject,
-        f"{message}, which needs the formats of gitmesh {release}, but the mesh uses older formats",
-        at,
-        answers=(raise_release_fix(named, "deploy this change", release),),
-    )

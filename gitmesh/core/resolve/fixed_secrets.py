@@ -14,7 +14,8 @@ from gitmesh.core.contract.values import (
     check_value,
     generated_length,
 )
-from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix, release_needed
+from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Assignment, Mesh, Schema
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Refusal, RelatedPlace, drop_fix
@@ -45,11 +46,10 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
         for name in entry.secrets:
             if name in named:
                 yield from _check_fresh_count(mesh, assignment, previous, name)
-            if name in named and not can_read(formats, V0_2):
+            if name in named and not draft.key_gate.allows(KeyScope.ASSIGNMENT, "fresh"):
                 at = assignment.at.child("fresh", named.index(name))
-                yield release_needed(
-                    f"{id_}.{name}", f"`fresh` regenerates the secret `{name}`", at, mesh.gitmesh
-                )
+                use = f"`fresh` regenerates the secret `{name}`"
+                yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "fresh", f"{id_}.{name}", use, at)
             elif name in previous.secrets and (name not in named or name in previous.fresh):
                 if (key := (assignment.module, name, previous.secrets[name])) not in conflicts:
                     conflicts[key] = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, key[2])

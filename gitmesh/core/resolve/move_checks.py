@@ -14,10 +14,7 @@ from gitmesh.core.data.record_format import (
 )
 from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.definition.unused import unused_requirements
-from gitmesh.core.model.format_versions import (
-    raise_release_fix,
-    release_needed,
-)
+from gitmesh.core.model.format_versions import raise_release_fix
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
@@ -42,9 +39,6 @@ def check_moves(
     renamed: dict[tuple[str, str], list[SuspectedRename]] = {}
     for id_, after in entries.items():
         assignment, before = mesh.assignments[id_], record.assignments.get(id_)
-        for name in () if tracks_data else assignment.awaited:
-            feature = f"`{name}` waits for its data"
-            yield release_needed(f"{id_}.{name}", feature, assignment.at.child("from", name), mesh.gitmesh)
         if tracks_data and assignment.moved:
             yield from _check_moved_with_fresh(mesh, record, assignment, after)
         if before is None:

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.requirements import is_fixed_secret
 from gitmesh.core.definition.unused import unused_requirements
-from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix, release_needed
+from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.format_versions import raise_release_fix
 from gitmesh.core.model.ids import module_of, orphan_order
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
@@ -176,9 +177,9 @@ def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
                 continue
             seen.add((assignment.module, name))
             at = requires[name].at
-            if not can_read(draft.formats, V0_2):
-                feature = f"`{name}` is renamed from `{first}`"
-                yield release_needed(f"{assignment.module}.{name}", feature, at.child("was"), mesh.gitmesh)
+            if not draft.key_gate.allows(KeyScope.REQUIREMENT, "was"):
+                subject, use = f"{assignment.module}.{name}", f"`{name}` is renamed from `{first}`"
+                yield from draft.key_gate.check(KeyScope.REQUIREMENT, "was", subject, use, at.child("was"))
             elif first in requires and first not in names:
                 yield _name_reuse_refusal(assignment.module, requires[first], requires[name])
 

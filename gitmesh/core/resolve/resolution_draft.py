@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.core.data.orphans import ReclaimedOrphan
+from gitmesh.core.model.format_keys import KeyGate
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.resolve.bindings import Binding, ResolvedSecret
@@ -50,3 +51,7 @@ class ResolutionDraft(Struct, frozen=True, kw_only=True):
     next_record: Record
     """Includes orphans, but not yet data versions or the state of unassigned services."""
     taken_up: Mapping[str, ReclaimedOrphan]
+
+    @property
+    def key_gate(self) -> KeyGate:
+        return KeyGate(self.formats, self.mesh.gitmesh)

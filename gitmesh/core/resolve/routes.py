@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
 
-from gitmesh.core.model.format_versions import V0_3, can_read, release_needed
+from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
@@ -64,10 +64,11 @@ def check_routes(draft: ResolutionDraft) -> Iterator[Refusal]:
             continue
         if not options:
             continue
-        subject, first = f"{route.consumer.id}.{route.requirement.name}", next(iter(options))
-        if not can_read(draft.formats, V0_3):
-            at = ask_location(route, first)
-            yield release_needed(subject, f"the route uses `{first}`", at, draft.mesh.gitmesh, V0_3)
+        subject = f"{route.consumer.id}.{route.requirement.name}"
+        too_new = [key for key in options if not draft.key_gate.allows(KeyScope.ROUTE, key)]
+        for key in too_new[:1]:
+            at = ask_location(route, key)
+            yield from draft.key_gate.check(KeyScope.ROUTE, key, subject, f"the route uses `{key}`", at)
         for code, ask, message, fix in _option_problems(draft, route, options):
             yield Refusal(code, f"{subject}.{ask}", message, ask_location(route, ask), answers=(fix,))
 

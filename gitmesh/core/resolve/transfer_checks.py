@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.receipts import pending_restore
-from gitmesh.core.model.format_versions import V0_3, can_read, release_needed
+from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
@@ -30,8 +31,9 @@ def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
         if (request := pending_restore(draft.record, assignment)) is None:
             continue
         id_, at = assignment.id, assignment.at.child("restore")
-        if not can_read(draft.formats, V0_3):
-            yield release_needed(id_, "the assignment requests a restore", at, mesh.gitmesh, V0_3)
+        if not draft.key_gate.allows(KeyScope.ASSIGNMENT, "restore"):
+            use = "the assignment requests a restore"
+            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "restore", id_, use, at)
             continue
         covered = restorable_data(mesh, draft.next_record, id_)
         if mesh.backup is None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.reads import module_texts
 from gitmesh.core.definition.retired_forms import retired_fix
+from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
 from gitmesh.core.model.mesh import (
     ConditionalPart,
     Container,
@@ -35,22 +36,7 @@ from gitmesh.repo.load.mesh_file import suggest_time_zone, time_zones
 
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age")
-_PLAIN = (
-    "after",
-    "workdir",
-    "tty",
-    "shm",
-    "tmpfs",
-    "stop",
-    "limits",
-    "reload",
-    "rollback",
-    "network",
-    "pid",
-    "capabilities",
-    "privileged",
-    "within",
-)
+_PLAIN = KEY_RELEASES[KeyScope.CONTAINER].keys()
 _NOT_INHERITED_BY_JOBS = ("after", "reload", "rollback", "tty")
 _NUMBERS = {"major": 1, "minor": 2, "patch": 3}
 """The number of version components at each upgrade level."""

@@ -1,0 +1,98 @@
+"""The release whose formats introduced each configuration key that nodes must understand.
+
+The loader, the `release-needed` refusal and docs/reference/format-keys.md all follow this table. Nodes ignore
+container and route options that they do not know, so only the options listed here count as such.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from enum import Enum
+
+from msgspec import Struct
+
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, can_read, raise_release_fix
+from gitmesh.core.model.refusal import At, Code, Refusal
+
+
+class KeyScope(Enum):
+    """Where a key is written. The value is its name in the documentation."""
+
+    MESH = "`mesh.yaml`"
+    NODE = "Node"
+    ASSIGNMENT = "Assignment"
+    REQUIREMENT = "Requirement"
+    ROUTE = "Route"
+    CONTAINER = "Container"
+    JOB = "Job"
+    ADAPTER = "Adapter"
+
+
+KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
+    KeyScope.MESH: {"backup": V0_3, "rollout.then": V0_3},
+    KeyScope.NODE: {"wireguard": V0_2},
+    KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3},
+    KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},
+    KeyScope.ROUTE: {
+        "aliases": V0_3,
+        "redirects": V0_3,
+        "path": V0_3,
+        "strip-path": V0_3,
+        "paths": V0_3,
+        "certificate": V0_3,
+        "sign-in": V0_3,
+        "groups": V0_3,
+        "public-paths": V0_3,
+        "private-paths": V0_3,
+        "allow": V0_3,
+    },
+    KeyScope.CONTAINER: {
+        "after": FIRST_RELEASE,
+        "workdir": V0_3,
+        "tty": V0_2,
+        "shm": FIRST_RELEASE,
+        "tmpfs": FIRST_RELEASE,
+        "stop": FIRST_RELEASE,
+        "limits": FIRST_RELEASE,
+        "reload": FIRST_RELEASE,
+        "rollback": FIRST_RELEASE,
+        "network": FIRST_RELEASE,
+        "pid": FIRST_RELEASE,
+        "capabilities": FIRST_RELEASE,
+        "privileged": FIRST_RELEASE,
+        "within": FIRST_RELEASE,
+    },
+    KeyScope.JOB: {"image": V0_2, "after": V0_2},
+    KeyScope.ADAPTER: {"at": V0_2},
+}
+
+NEW_USES: Mapping[tuple[KeyScope, str], str] = {
+    (KeyScope.ASSIGNMENT, "from"): "if the service waits for the data",
+    (KeyScope.ASSIGNMENT, "fresh"): "for a secret",
+    (KeyScope.REQUIREMENT, "owner"): "if a directory omits it",
+    (KeyScope.ADAPTER, "at"): "if it gives `edge` a directory",
+}
+"""The keys that need their release only when they are used in this way."""
+
+
+class KeyGate(Struct, frozen=True):
+    """Checks keys against the published `formats`. `named` is the release in mesh.yaml."""
+
+    formats: str
+    named: str | None
+
+    def allows(self, scope: KeyScope, key: str) -> bool:
+        return can_read(self.formats, KEY_RELEASES[scope][key])
+
+    def check(self, scope: KeyScope, key: str, subject: str, use: str, at: At) -> Iterator[Refusal]:
+        """Refuse the `use` of a key that the formats lack."""
+        if self.allows(scope, key):
+            return
+        release = KEY_RELEASES[scope][key]
+        yield Refusal(
+            Code.RELEASE_NEEDED,
+            subject,
+            f"{use}, which needs the formats of gitmesh {release}, but the mesh uses older formats",
+            at,
+            answers=(raise_release_fix(self.named, "deploy this change", release),),
+        )

@@ -1,0 +1,38 @@
+"""The table of keys and releases decides which container options a mesh may use."""
+
+import pytest
+
+from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Code
+from tests.core.commit_sequence import MESH, resolve_next
+
+MODULE = f"module: tool\ncontainers:\n  tool:\n    image: docker.io/library/tool:1@sha256:{'a' * 64}\n"
+
+
+def refusals(option: str, release: str) -> set[Code]:
+    files = {
+        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release),
+        "modules/tool/module.yaml": f"{MODULE}    {option}\n",
+        "assignments/athens/tool.yaml": "{}\n",
+    }
+    return resolve_next(EMPTY, files)[1]
+
+
+@pytest.mark.parametrize(
+    ("option", "before", "since"), [("tty: true", FIRST_RELEASE, V0_2), ("workdir: /srv", V0_2, V0_3)]
+)
+def test_option_needs_its_release(option, before, since):
+    assert refusals(option, before) == {Code.RELEASE_NEEDED}
+    assert refusals(option, since) == set()
+
+
+def test_option_that_is_switched_off_needs_no_release():
+    assert refusals("tty: false", FIRST_RELEASE) == set()
+
+
+def test_table_entry_is_enough_to_protect_older_nodes(monkeypatch):
+    monkeypatch.setitem(KEY_RELEASES[KeyScope.CONTAINER], "shm", V0_4)
+    assert refusals("shm: 64M", V0_3) == {Code.RELEASE_NEEDED}
+    assert refusals("shm: 64M", V0_4) == set()
