@@ -58,6 +58,13 @@ def plan_rollout(state: RemoteState, files: Mapping[str, bytes]) -> Rollout | No
     return encode_rollouts(rollouts, seconds(mesh.rollout.healthy), staged=staged)
 
 
+def finished_rollouts(state: RemoteState, following: Rollout | None) -> dict[str, ModuleRollout]:
+    """Return the deployed rollouts whose last stage is due, unless the `following` one starts them again."""
+    before = decode_rollouts(state.head.deploy.rollout if state.head else None, state.record.assignments)
+    continuing = {*_advance(before, state.reports), *(following.modules if following else ())}
+    return {module: each for module, each in before.items() if each.held and module not in continuing}
+
+
 def _advance(
     rollouts: Mapping[str, ModuleRollout], reports: Mapping[str, Report]
 ) -> dict[str, ModuleRollout]:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.receipts import receipts_among
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.model.rollout import ModuleRollout
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import (
     SIGN_ROOT_COMMAND,
@@ -43,7 +44,7 @@ from gitmesh.deploy.rebuild_approval import (
 from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_root
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
-from gitmesh.deploy.rollout import continue_rollout, plan_rollout
+from gitmesh.deploy.rollout import continue_rollout, finished_rollouts, plan_rollout
 from gitmesh.repo.git.lazy_files import entries_of, filter_files, merge_files
 from gitmesh.repo.git.transport import Access, PushRaceError, RepoError, without_credentials
 from gitmesh.repo.git.tree import changed_files
@@ -71,7 +72,8 @@ class DeployResult(Struct, frozen=True):
     `files` main's files. `held` is the action required from operators, and `expires` their approval's expiry
     in seconds (0 with approval by merge). `deploy` is the current document, `assignments` the IDs on main,
     and `unheard` the error that prevented reading the `reports` that the next step needs.
-    `changed_files` are the mesh files that differ from the previous deploy's.
+    `changed_files` are the mesh files that differ from the previous deploy's, and `finished` has the
+    rollouts whose last stage this deploy released, by module.
     """
 
     commit: str
@@ -87,6 +89,7 @@ class DeployResult(Struct, frozen=True):
     reports: Mapping[str, Report] = {}
     assignments: tuple[str, ...] = ()
     changed_files: tuple[str, ...] = ()
+    finished: Mapping[str, ModuleRollout] = {}
 
     @property
     def rollout(self) -> Rollout | None:
@@ -465,7 +468,11 @@ class Controller(Struct, frozen=True):
             raise RepoError(oversized, SHRINK_HINT)
         if remote_state.head is not None:
             commits = remote_state.head.approval.source.commit, approval.source.commit
-            result = replace(result, changed_files=changed_files(self.cache, *commits))
+            result = replace(
+                result,
+                changed_files=changed_files(self.cache, *commits),
+                finished=finished_rollouts(remote_state, rollout),
+            )
         pushed = self._push(remote_state, complete, deploy.seq)
         self._remote.save_counters(
             replace(

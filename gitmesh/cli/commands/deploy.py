@@ -27,7 +27,7 @@ from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.report.safe import safe
-from gitmesh.report.stages import stage_lines
+from gitmesh.report.stages import describe_last_stage, stage_lines
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 from gitmesh.trust.documents import node_ref, shard_ref
 
@@ -118,6 +118,8 @@ def deploy(
         if result.refusals:
             click.echo(refusals_text(result.refusals, result.files), nl=False)
         click.echo(_describe_result(result, verbose=verbose))
+        for module, finished in sorted(result.finished.items()):
+            click.echo(safe(describe_last_stage(module, finished)))
         for line in _operator_notices(result, controller.now):
             click.echo(line)
         for each in rollouts:
@@ -176,6 +178,8 @@ def _describe_result(result: DeployResult, *, verbose: bool) -> str:
     if not pushed:
         return f"{kept}deploy {seq} is current; no changes"
     changed = f"published for {', '.join(nodes)}" if nodes else "published with no changes for any node"
+    if not nodes and (result.finished or result.rollout):
+        changed = "published the rollout's progress"
     if not nodes and any(ref.startswith(shard_ref("")) for ref in pushed):
         changed = "published the addresses and peers that all nodes share"
     causes = result.changed_files if verbose else ()

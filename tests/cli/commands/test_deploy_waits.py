@@ -139,3 +139,11 @@ def test_waits_for_clock_after_boot(world: World, monkeypatch: pytest.MonkeyPatc
     world.now = int(right)
     assert {each.stale for each in world.round().values()} == {""}
     assert answers == [False], "a clock that fits what stands is not doubted"
+
+
+def test_deploy_names_the_last_stage_when_it_releases_it(world: World) -> None:
+    deploy(world)
+    for delay in (2, 4):
+        world.pull("athens", int(time.time()) + delay)
+    code, output = deploy(world)
+    assert code == 0 and all(each in output for each in ("web", "stage 2", "sparta")), output
