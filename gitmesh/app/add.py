@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.app.add_draft import Addition, DraftListener, changed_paths
 from gitmesh.app.add_wiring import Connection, connections
-from gitmesh.app.bundled import bundled_consumers, untested_notes, update_notes
+from gitmesh.app.bundled import bundled_consumers, superseded_image_notes, untested_notes, update_notes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import Route, route_to
 from gitmesh.app.nodes.await_service import await_service
@@ -101,7 +101,11 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
     providers = (module_of(each.provider) for each in wired if each.provider)
     related = (name, *providers, *bundled_consumers(after, name))
-    notes = [*untested_notes(after, name), *update_notes(after, related)]
+    notes = [
+        *untested_notes(after, name),
+        *superseded_image_notes(after, related),
+        *update_notes(after, related),
+    ]
     listener.show_notes(notes)
     _commit(addition, after, own, node, listener)
     if request.pull_request and own.unpushed():

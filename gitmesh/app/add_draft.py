@@ -30,7 +30,7 @@ from gitmesh.app.workspace.assign import (
 )
 from gitmesh.app.workspace.assignment_draft import set_default_names
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.shipped import contract_paths, has_current_formats, shipped_modules
+from gitmesh.app.workspace.shipped import contract_paths, reads_current_definitions, shipped_modules
 from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
 from gitmesh.catalogue.listing import list_entries
 from gitmesh.core.model.mesh import Module, Node
@@ -138,7 +138,7 @@ class Addition(Struct, frozen=True):
             seat for each in mesh.modules.values() for seat in each.seats if base.assignments_of(each.name)
         }
         seats = (each for each in module.seats if each not in (*taken, *GUARDED_SEATS))
-        if wishes.auto_use is None and has_current_formats(mesh):
+        if wishes.auto_use is None and reads_current_definitions(mesh):
             wishes = replace(wishes, auto_use=True)
         return replace(wishes, seats=(*wishes.seats, *seats))
 

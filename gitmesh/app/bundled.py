@@ -18,8 +18,8 @@ from gitmesh.app.workspace.catalogues import CatalogueChange, evaluate_change
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit, edit_errors, file_actions
 from gitmesh.app.workspace.shipped import (
-    has_current_formats,
     missing_contracts,
+    reads_current_definitions,
     shipped_files,
     shipped_modules,
 )
@@ -87,13 +87,14 @@ def assign_with_copy(
     if main not in release_files() or checkout.has_module_files(name):
         edit, notes = assign(checkout)
         outdated = update_notes(checkout, [name] if options.uses or options.auto_use else [])
-        return replace(edit, notes=[*edit.notes, *outdated]), notes
+        return replace(edit, notes=[*superseded_image_notes(checkout, [name]), *edit.notes, *outdated]), notes
     copied = copy_module(checkout, name, lambda _: None)
     if node in checkout.mesh.nodes:
         copied.check_architecture(checkout.mesh.nodes[node])
     edit, notes = assign(checkout.with_files(copied.changes))
     changes = {**copied.changes, **edit.changes}
-    return MeshEdit(checkout, changes, edit.about, [*untested_notes(edit.checkout, name), *edit.notes]), notes
+    warnings = [*untested_notes(edit.checkout, name), *superseded_image_notes(edit.checkout, [name])]
+    return MeshEdit(checkout, changes, edit.about, [*warnings, *edit.notes]), notes
 
 
 def copy_spreads(checkout: Checkout, name: str, on_progress: Callable[[str], None]) -> Changes:
@@ -118,7 +119,9 @@ def _contract_updates(checkout: Checkout, name: str) -> Changes:
 
     Bundled contracts only gain optional parts, so the mesh's other modules keep resolving.
     """
-    paths = contracts_of(release_files(), module_path(name)) if has_current_formats(checkout.mesh) else []
+    paths = (
+        contracts_of(release_files(), module_path(name)) if reads_current_definitions(checkout.mesh) else []
+    )
     merged = (_merge(checkout, path) for path in paths)
     return {path: blob for each in merged if not each.conflicts for path, blob in each.changes.items()}
 
@@ -139,6 +142,27 @@ def untested_notes(checkout: Checkout, name: str) -> Iterator[str]:
                     f"warning: the {name} module has never been run in gitmesh's tests; "
                     "check that it works before you rely on it"
                 )
+
+
+def superseded_image_notes(checkout: Checkout, modules: Iterable[str]) -> Iterator[str]:
+    """Yield a warning for each image that an earlier release chose and this release has replaced."""
+    for name in dict.fromkeys(modules):
+        main = module_path(name)
+        origin = origin_of(checkout.files, main)
+        if origin is None or origin not in releases():
+            continue
+        superseded = _image_tags(release_files(origin), main) - _image_tags(release_files(), main)
+        fix = f"gitmesh catalogue update {name}"
+        if not reads_current_definitions(checkout.mesh):
+            fix = f"upgrade the mesh (docs/how-to/upgrade.md), then run: {fix}"
+        for image in sorted(superseded & _image_tags(checkout.files, main)):
+            yield f"warning: {image} is outdated and may have known vulnerabilities; to replace it: {fix}"
+
+
+def _image_tags(files: Mapping[str, bytes], main: str) -> set[str]:
+    """Return a module's images without their digests."""
+    document, _ = read(main, files.get(main, b""))
+    return {f"{line.repository}:{line.tag}" for line in image_lines(main, document)}
 
 
 def bundled_consumers(checkout: Checkout, provider: str) -> Iterator[str]:
@@ -167,7 +191,7 @@ def prepare_bundled_update(checkout: Checkout, name: str | None, *, truncate: bo
         changes |= merged.changes
         conflicts += merged.conflicts
     changes |= _pin_images(checkout, changes, lambda _: None).changes
-    if changes and not has_current_formats(checkout.mesh):
+    if changes and not reads_current_definitions(checkout.mesh):
         warn(
             f"older releases may reject these files\n"
             f"first deploy `gitmesh: '{__version__}'` in mesh.yaml (docs/how-to/upgrade.md)"

@@ -32,7 +32,7 @@ from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
-from gitmesh.app.workspace.shipped import has_current_formats
+from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.route import is_certificate_key
@@ -82,7 +82,7 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
         return f"{pin}  # or: git rm {assignment.at.file}"
     if requirement is None and (route := name.removesuffix("-sign-in")) != name:
         return f"{pin}  # or, to admit everyone: gitmesh set {consumer} {route}.sign-in false"
-    if requirement is not None and requirement.optional and has_current_formats(mesh):
+    if requirement is not None and requirement.optional and reads_current_definitions(mesh):
         return f"{pin}  # or: gitmesh assign {assignment.module} {assignment.node} --without {name}"
     return pin
 

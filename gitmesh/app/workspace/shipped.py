@@ -7,8 +7,23 @@ from typing import TYPE_CHECKING
 
 from gitmesh import __version__
 from gitmesh.app.errors import RefusedError
-from gitmesh.catalogue.bundled import contracts_of, definitions, files_of, module_path, release_files, stamped
-from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read, raise_release_fix
+from gitmesh.catalogue.bundled import (
+    contracts_of,
+    definitions,
+    files_of,
+    module_path,
+    release_files,
+    releases,
+    stamped,
+)
+from gitmesh.core.model.format_versions import (
+    FIRST_RELEASE,
+    V0_2,
+    V0_3,
+    can_read,
+    raise_release_fix,
+    release_numbers,
+)
 
 if TYPE_CHECKING:
     from gitmesh.app.workspace.checkout import Checkout
@@ -20,28 +35,39 @@ STARTER_MODULES = (
     *STARTER_APPLICATIONS,
 )
 """The modules that scripts expect after `gitmesh init`. Their images have digests, so they work offline."""
+_DEFINITIONS_NEED = V0_3
+"""The oldest release that can read this release's modules and contracts."""
 
 
 def shipped_modules() -> list[str]:
     return sorted(name for main, name in definitions(release_files()).items() if main == module_path(name))
 
 
-def has_current_formats(mesh: Mesh) -> bool:
+def reads_current_definitions(mesh: Mesh) -> bool:
     """Return whether the mesh's controller and nodes can read this release's definitions."""
-    return can_read(mesh.gitmesh or FIRST_RELEASE, FORMAT_RELEASES[-1])
+    return can_read(mesh.gitmesh or FIRST_RELEASE, _DEFINITIONS_NEED)
+
+
+def _release_to_copy(mesh: Mesh) -> str:
+    """Return the newest release whose definitions the mesh can read."""
+    if reads_current_definitions(mesh):
+        return __version__
+    readable = [each for each in releases() if can_read(mesh.gitmesh or FIRST_RELEASE, each)]
+    # 0.2.0 also gave its modules to meshes in the first formats.
+    return max([V0_2, *readable], key=release_numbers)
 
 
 def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
     """Return a bundled module's files by path, with any of its contracts that the mesh lacks.
 
-    A mesh with older formats gets the previous release's module. Raises RefusedError if there is none.
+    A mesh with older formats may get an earlier release's module. Raises RefusedError if there is none.
     """
-    release = __version__ if has_current_formats(checkout.mesh) else FORMAT_RELEASES[-2]
+    release = _release_to_copy(checkout.mesh)
     files, main = release_files(release), module_path(name)
     if main not in files:
         fix = raise_release_fix(checkout.mesh.gitmesh, "run this command again", __version__)
         raise RefusedError(
-            f"`{name}` needs gitmesh {FORMAT_RELEASES[-1]}, but the mesh uses an earlier release\n"
+            f"`{name}` needs gitmesh {_DEFINITIONS_NEED}, but the mesh uses an earlier release\n"
             f"upgrade the nodes and the controller, {fix.text}",
             fix.command,
         )
