@@ -96,12 +96,7 @@ def draft_for_mesh(
         handed=handed,
     )
     if drafted.leaked_secret_at:
-        note = (
-            f"nothing was written because the secret at {drafted.leaked_secret_at} would appear in the "
-            "module. "
-            "Its value also occurs elsewhere in the files, such as in a name or path. Remove that "
-            "occurrence, or give the secret another value during the import"
-        )
+        note = f"nothing was written because {drafted.leak_message}"
         raise NothingImportedError(note, drafted.ledger, module)
     if lacking := lost_image_details(drafted.module, before, why):
         raise CommandError(f"{lacking}; modules/{module} was not changed")

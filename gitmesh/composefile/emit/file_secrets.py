@@ -66,7 +66,7 @@ def replace_file_secrets(
     doubted: set[int] = set()
     position = 0
     for start, found, secret, view in _all_candidates(builder, file, syntax):
-        if start < position:
+        if start < position or secrets.is_public(secret.value):
             continue
         if is_comment(text, start, syntax):  # a literal in a comment ends with the line
             view = view[:found] + view[found:].partition("\n")[0]
@@ -83,7 +83,8 @@ def replace_file_secrets(
         if _OLD_PASSWORD_COMMENT.match(text, end):
             doubted.add(text.count("\n", 0, end) + 1)
     hidden = secrets.replace_certain(join_literals([*pieces, text[position:]]), file.at)
-    random_looking = set(random_words(_ASSIGNED.sub("", format_text(hidden))))
+    remaining = random_words(_ASSIGNED.sub("", format_text(hidden)))
+    random_looking = {word for word in remaining if not secrets.is_public(word)}
     doubted |= {
         number for number, line in enumerate(text.split("\n"), 1) if random_looking & {*random_words(line)}
     }

@@ -15,6 +15,7 @@ from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, FOLDERS
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.containers import convert_to_job, put_container
 from gitmesh.composefile.emit.dependencies import put_dependencies
+from gitmesh.composefile.emit.leak import describe_leak
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.emit.remaining_keys import record_remaining_keys
 from gitmesh.composefile.emit.review_notes import add_review_notes
@@ -36,6 +37,8 @@ class ModuleDraft(Struct, frozen=True):
     assignment: dict[str, Json]
     ledger: Ledger
     leaked_secret_at: str = ""
+    leak_message: str = ""
+    """The explanation of that leak, which is safe to print."""
     folders: Mapping[str, str] = {}
     env_files: tuple[str, ...] = ()
     empty_passwords: tuple[str, ...] = ()
@@ -103,7 +106,8 @@ def _assemble_draft(builder: ModuleBuilder, name: str) -> ModuleDraft:
         files=builder.files,
         assignment=assignment,
         ledger=ledger.map_text(display_unset),
-        leaked_secret_at=leak,
+        leaked_secret_at=str(leak.at) if leak else "",
+        leak_message=describe_leak(builder, leak, module | assignment) if leak else "",
         folders=builder.folders,
         empty_passwords=builder.secrets.empty_passwords,
         project=analysis.project.name,

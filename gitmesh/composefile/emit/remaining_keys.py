@@ -54,6 +54,11 @@ def record_remaining_keys(builder: ModuleBuilder) -> None:
                 value.at, service, "skipped, as in Compose, because its profile is not active"
             )
     for key, setting in analysis.project.other_keys.items():
+        if key == EXTENSION_KEY and "public" in setting.map:
+            builder.ledger.imported(
+                setting.at, key, "the values of the `public` variables stay in plain text"
+            )
+            continue
         if key in UNSUPPORTED_KEYS and setting.map:
             builder.ledger.left_out(setting.at, key, UNSUPPORTED_KEYS[key])
             continue

@@ -43,12 +43,15 @@ from gitmesh.composefile.common.words import (
 from gitmesh.composefile.read.load import Project, secret_env_value
 from gitmesh.composefile.read.mount_kinds import read_small_text
 from gitmesh.composefile.secrets import patterns
+from gitmesh.composefile.secrets.public_values import public_values
 from gitmesh.composefile.secrets.reused_values import reused_external_secrets
 from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
 from gitmesh.composefile.secrets.suspected import suspected_secrets
 from gitmesh.core.model.reference import Text, references
 
-_ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{URL_CREDENTIAL})(?=@)")
+_ADDRESS = re.compile(
+    rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]{{0,63}}://[^:/@\s]*:)(?P<value>{URL_CREDENTIAL})(?=@)"
+)
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
 _FIELD = re.compile(r"(?<=[=:|,;])[^\s\"'=:|,;&@]{4,}")
 """A field of a connection string, in any syntax."""
@@ -96,6 +99,8 @@ _SCRAMBLED = re.compile(
 """A password-manager password, base64 (also at the end of a path) or a signed token. The whole word is secret
 even if only part of it looks random."""
 _NONE: Variables = {}
+_WINDOW = 4096
+"""The number of characters that `holds_password` searches at once."""
 
 
 @dataclass(slots=True)
@@ -126,6 +131,14 @@ class Secrets:
     """The requirements that the module now takes from an operator, for example after adoption."""
     empty_passwords: tuple[str, ...] = ()
     """The variables whose empty password is replaced by a generated one."""
+    public: Collection[str] = ()
+    """The values that stay in plain text, even if they are named or formed like secrets."""
+
+    def is_public(self, value: str) -> bool:
+        """Return whether `value` is a public value or a random-looking part of one."""
+        return value in self.public or (
+            any(value in each for each in self.public) and _has_random_part(value)
+        )
 
     def mark_supplied(self, secret: ComposeSecret, why: str, *, is_suspected: bool = False) -> None:
         """Make a secret operator-supplied so that it keeps its value.
@@ -186,7 +199,9 @@ class Secrets:
             self.by_value[f"{END}{variable}{END}{value}"] = self.by_name[name] = secret
 
     def reference(self, secret: ComposeSecret) -> Text:
-        """Mark `secret` as used, and return the text that replaces its value."""
+        """Mark `secret` as used, and return the text that replaces its value, unless that is public."""
+        if self.is_public(secret.value):
+            return (secret.value,)
         self.used.add(secret.name)
         return secret.text
 
@@ -298,6 +313,8 @@ class Secrets:
     def replace_random_words(self, text: Text, variable: str, at: ComposeLine) -> Text:
         """Replace every remaining word that may be random with a suspected secret, as a last resort."""
         for word in random_words(" ".join(each for each in text if isinstance(each, str))):
+            if any(each in word and not random_words(word.replace(each, "")) for each in self.public):
+                continue
             self.suspects.setdefault(word, (variable or "token", at))
             text = replace_matches(text, re.compile(re.escape(word)), self._replace_suspect)
         return text
@@ -391,9 +408,9 @@ class Secrets:
         distinct = len(value) >= 12 or (len(value) >= 6 and not value.isalpha() and not value.isdigit())
         return distinct and value not in self.plain
 
-    def find_leak(self, blob: bytes) -> str:
-        """Return the source location of a secret whose value occurs in `blob`, or an empty string."""
-        secrets = self.by_value.values()
+    def find_leak(self, blob: bytes) -> ComposeSecret | None:
+        """Return a secret whose value occurs in `blob`, or None."""
+        secrets = [each for each in self.by_value.values() if not self.is_public(each.value)]
         present = set(
             SubstringDict((each.value, None) for each in secrets).keys_in(blob.decode(errors="replace"))
         )
@@ -401,8 +418,8 @@ class Secrets:
             is_sure = not each.is_suspected and self._is_distinctive(each.value) and UNSET not in each.value
             whole = rb"(?<![A-Za-z0-9])%s(?![A-Za-z0-9])" % re.escape(each.value.encode())
             if is_sure and re.search(whole, blob):
-                return str(each.at)
-        return ""
+                return each
+        return None
 
     def masked(self, text: str) -> str:
         """Replace each secret in `text`, and each name derived from one, with an ellipsis."""
@@ -424,7 +441,16 @@ def _is_unset_address(variable: str, value: str) -> bool:
 
 def holds_password(text: str) -> bool:
     """Return whether an import would recognise part of `text` as a secret by its format."""
-    return any(references(Secrets().replace_all(ComposeValue(text, ComposeLine("", 1)), variable="value")))
+    # Several patterns take quadratic time, so overlapping windows keep the cost linear. A public key would
+    # look like a secret once a window has cut off its heading.
+    if len(text) > _WINDOW:
+        text = re.sub(PUBLIC_KEY, " ", text)
+    step = _WINDOW // 2
+    for start in range(0, max(len(text) - step, 1), step):
+        window = ComposeValue(text[start : start + _WINDOW], ComposeLine("", 1))
+        if any(references(Secrets().replace_all(window, variable="value"))):
+            return True
+    return False
 
 
 def collect_secrets(
@@ -442,6 +468,7 @@ def collect_secrets(
         plain, naming, in_use=project.is_running, project_names=" ".join(_project_names(project)).lower()
     )
     found.variables = {name for name, _ in project.settings}
+    found.public = public_values(project)
     reused = set() if project.is_running else reused_external_secrets(project)
     for service in services.values():
         for variable, value in service.under("environment").items():

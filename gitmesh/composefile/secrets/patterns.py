@@ -13,7 +13,7 @@ _NAME = r"(?<![\w.-])(?<!\$\{)-{0,2}(?P<name>[A-Za-z_][\w.-]*)"
 _QUOTED = r"""(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"""
 _QUOTE = r"""(?P<quote>["'])"""
 _BARE = r"""(?P<value>[^\s"'<>=|&;,{\[(\\][^\s"'&;,}\\]*)"""
-_HINT = r"(?=[\w.-]*(?i:pass|pw|secret|token|key|salt|pepper|psk|credential))"
+_HINT = r"(?<![\w.-])(?=[\w.-]*(?i:pass|pw|secret|token|key|salt|pepper|psk|credential))"
 """A lookahead that prevents a harmless setting from matching and hiding a secret inside its value."""
 _REST = r"""(?P<value>[^\s"']*[^\s"',;])"""
 
@@ -57,7 +57,7 @@ PASSWORD_OPTIONS = {
 """Each program's short option for a password."""
 _WORD = r"""(?:\\?["'])?)(?P<value>(?![-<>])[^\s"'`;|&)\\]+)"""
 WORD_SETTINGS = (
-    re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
+    re.compile(rf"(?P<head>{_HINT}{_NAME}=){_BARE}"),
     re.compile(
         r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|masterauth|auth_pass|rootpw|bindpw|\w*passw(?:or)?d)"
         r"[ \t]+\"?)"
