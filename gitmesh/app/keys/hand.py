@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import IO
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
-from gitmesh.app.keys.certificate import check_certificate
+from gitmesh.app.keys.certificate import prepare_certificate
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -45,7 +45,7 @@ def hand_secret(
     value, affix_notes = _strip_module_affixes(checkout, readers or (name,), read_value())
     _check_contracts(name, value, readers)
     _check_formats(checkout, value, readers)
-    certificate_notes = check_certificate(checkout.resolve()[0], readers, value)
+    value, certificate_notes = prepare_certificate(checkout.resolve()[0], readers, value)
     path = f"handed/{name}.yaml"
     changes = {path: _encrypt(name, value, to), **_repair_sops_rules(checkout, root)}
     _check_embedded_is_text(checkout.with_files(changes), value, readers)
@@ -184,8 +184,7 @@ def _check_formats(checkout: Checkout, value: Secret, readers: Mapping[str, Reso
     for id_ in readers:
         problem = why_unwritable(resolution, id_, value.reveal().decode("utf-8", "replace"))
         if problem is not None:
-            how = "change the module (if the Compose files contain this value, import them again with --yes)"
-            raise RefusedError(f"{id_}: {problem}\nsupply another value, or {how}")
+            raise RefusedError(f"{id_}: {problem}")
 
 
 def _check_embedded_is_text(after: Checkout, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:

@@ -8,7 +8,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from gitmesh.app.errors import UsageError
+from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.workspace.arguments import check_setting_key, require_module
 from gitmesh.app.workspace.checkout import Checkout
@@ -45,7 +45,13 @@ def set_secret_variable(
     names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
     name = next(each for each in names if each not in taken)
     setting = put({"secret": name})
-    handed = hand_secret(checkout.with_files(setting.changes), name, read_value, new=True)
+    try:
+        handed = hand_secret(checkout.with_files(setting.changes), name, read_value, new=True)
+    except RefusedError as refused:
+        if parsed is None or key.endswith("_FILE"):
+            raise
+        as_file = f"if the application can read the secret from a file, set {key}_FILE instead"
+        raise RefusedError(f"{refused.message}\n{as_file}") from None
     return replace(
         setting, changes={**setting.changes, **handed.changes}, notes=[*setting.notes, *handed.notes]
     )

@@ -8,13 +8,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gitmesh.core.model.container_settings import configured_module
-from gitmesh.core.model.file_formats import UnwritableError, render
+from gitmesh.core.model.file_formats import UnwritableError, env_line, render
+from gitmesh.core.model.format_versions import V0_4, can_read, raise_release_fix
+from gitmesh.core.model.mesh import TextPosition
 from gitmesh.core.model.reference import Ref, references
 from gitmesh.core.resolve.resolver import Resolution
 
+_MAX_ENV_LINE_BYTES = 64 * 1024
+"""podman rejects an env-file with a longer line."""
+_CHANGE_MODULE = (
+    "supply another value, or change the module (if the Compose files contain this value, import them again "
+    "with --yes)"
+)
+
 
 def why_unwritable(resolution: Resolution, secret: str, value: str) -> str | None:
-    """Return which file cannot hold `value` as `secret` and why, without quoting it; None if all can."""
+    """Return why a file cannot hold `value` as `secret` and the fix, without quoting it; None if all can."""
     assignment, _, requirement = secret.partition(".")
     if assignment not in resolution.mesh.assignments:
         return None
@@ -35,10 +44,31 @@ def _format_errors(resolution: Resolution, id_: str, read: Ref, value: str) -> I
         if usage.format is not None:
             key = next(each for each in reversed(usage.at.keys) if isinstance(each, str))
             try:
-                render(usage.format, {key: text})
+                if usage.place is TextPosition.ENV_FILE:
+                    _check_env_file_value(resolution, key, text)
+                else:
+                    render(usage.format, {key: text})
             except UnwritableError as fault:
-                yield f"{usage.at.file} uses the value in a format that cannot represent it ({fault})"
+                problem = f"{usage.at.file} uses the value in a format that cannot represent it: {fault}"
+                is_setting = usage not in mesh.modules[assignment.module].texts
+                yield problem if is_setting else f"{problem}\n{_CHANGE_MODULE}"
         elif usage.served is not None and module.requires[read.requirement].contract == "secret":
             for (consumer, name), binding in resolution.bindings.items():
                 if (binding.by, binding.contract.name) == (id_, usage.each):
                     yield from _format_errors(resolution, consumer, Ref(name, usage.served), text)
+
+
+def _check_env_file_value(resolution: Resolution, name: str, text: str) -> None:
+    """Raise `UnwritableError` unless every release that the nodes may run can pass `text` to podman."""
+    if len(env_line(name, text, strict=False).encode()) > _MAX_ENV_LINE_BYTES:
+        raise UnwritableError(f"{name}: podman limits a variable to {_MAX_ENV_LINE_BYTES >> 10} KiB")
+    if can_read(resolution.formats, V0_4):
+        return
+    try:
+        env_line(name, text, strict=True)
+    except UnwritableError:
+        upgrade = raise_release_fix(resolution.mesh.gitmesh, "supply the value again", V0_4)
+        raise UnwritableError(
+            f"{name}: nodes older than gitmesh {V0_4} reject quotes, backslashes, `$`, ` #` and surrounding "
+            f"spaces in a secret variable\nto use this value, upgrade the nodes, {upgrade.text}"
+        ) from None

@@ -54,6 +54,7 @@ from gitmesh.host.fill.result import (
     WithheldValue,
     assign_command,
 )
+from gitmesh.trust.pem import repair_pem
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import text_problem, value_problem
 
@@ -340,7 +341,7 @@ class Filler(Struct, frozen=True):
         plain = {name: reveal_text(self._render_text(text)) for name, text in env_file.items()}
         found = [hole for text in env_file.values() for hole in holes(text)]
         return FilledFile(
-            Secret(formats.write_env(plain)),
+            Secret(formats.write_environment(plain)),
             owner=None,
             mode=0o400,
             secret=True,
@@ -355,6 +356,8 @@ class Filler(Struct, frozen=True):
             content: bytes | Secret = _decode_base64(path, spec.content)
         elif (alone := sole_secret(spec)) is not None:
             content = self.values.secrets[alone.secret].value
+            if self._is_route_certificate(path):
+                content = repair_pem(content)
         else:
             text = self._render_file(path, spec)
             content = Secret(text) if secrets else text.encode()
@@ -366,6 +369,13 @@ class Filler(Struct, frozen=True):
             applied=has_only_applied_secrets(spec, self.declaration.secrets),
             mark=self._digest(codec.encode(spec), found),
         )
+
+    def _is_route_certificate(self, path: str) -> bool:
+        if not path.endswith(".pem"):
+            return False
+        specs = self.declaration.assignments.values()
+        edges = [spec.provides["route"] for spec in specs if "route" in spec.provides]
+        return any(route.asks.get("certificate") == path for edge in edges for route in edge.consumers)
 
     def _render_file(self, path: str, spec: FileSpec) -> str:
         if spec.format == "text":

@@ -101,7 +101,7 @@ class FilledContainer(Struct, frozen=True):
     command: tuple[str, ...]
     env: Mapping[str, str]
     env_file: FilledFile | None
-    """Variables in the format of `formats.write_env`, hidden from `podman inspect`."""
+    """Variables in the format of `formats.write_environment`, hidden from `podman inspect`."""
     files: Mapping[str, FilledFile]
     hostname: str | None
     holds_login: bool

@@ -175,3 +175,31 @@ def test_secret_variable_reaches_the_node_through_the_vault(world, monkeypatch):
 def test_memory_accepts_common_spellings(mesh, typed, size):
     set_value("app@athens", "limits.memory", typed)
     assert containers(mesh)[0].plain["limits"]["memory"] == size
+
+
+def set_secret(world, key, value):
+    return CliRunner().invoke(cli, ["set", "gitea", key, "--secret", "--repo", str(world.mesh)], input=value)
+
+
+@pytest.mark.integration
+def test_secret_variable_reaches_the_node_literally(world):
+    value = """ "a$b" 'c' `d` \\n #é """
+    assert set_secret(world, "env.SMTP_PASSWORD", value).exit_code == 0
+    world.commit_push()
+    world.deploy()
+    world.round()
+    file = world.root("athens") / "run/gitmesh/secrets/gitea@athens/gitea.env-file"
+    assert f"SMTP_PASSWORD={value}" in file.read_text().splitlines()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("release", "value"),
+    [("0.3.0", "ab$cd"), ("0.4.0", "two\nlines"), pytest.param("0.4.0", "a" * 65532, id="long")],
+)
+def test_secret_that_a_node_could_not_pass_is_offered_a_file(world, release, value):
+    world.edit("mesh.yaml", ["gitmesh"], release)
+    refused = set_secret(world, "env.KEY", value)
+    assert refused.exit_code == 3 and "env.KEY_FILE" in refused.output
+    assert ("gitmesh: '0.4.0'" in refused.output) == (release == "0.3.0")
+    assert set_secret(world, "env.KEY_FILE", value).exit_code == 0

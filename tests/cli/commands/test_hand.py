@@ -428,6 +428,7 @@ def test_value_unfit_for_consumer_file_format_is_refused(world: World) -> None:
     world.edit(gitea, ["requires", "relay"], {"module": "relayed"})
     world.edit(gitea, ["containers", "gitea", "env-file"], {"reason": "r", "env": {"A": "${internal:value}"}})
     world.edit(gitea, ["containers", "gitea", "files", "/a.ini"], {"ini": {"s": {"b": "${relay:key}"}}})
+    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
     for name, end in ((TOKEN, "$"), (TOKEN, "'"), (TOKEN, "\\"), ("relay@sparta.key", " #")):
         done = hand(world, name, said=VALUE + end)
         assert done.exit_code == 3 and gitea in done.output and "GMCANARY" not in done.output

@@ -77,7 +77,7 @@ def containers(image: str) -> dict[str, ContainerSpec]:
             entrypoint=("httpd", "-f"),
             command=("-p", "8080", "-h", "/srv"),
             env=TRICKY_VARIABLES,
-            env_file={"KEY": TextWithHoles((SecretHole(KEY),)), "PLAIN": "a=b c"},
+            env_file={"KEY": TextWithHoles((SecretHole(KEY),)), "PLAIN": """ "a=b" $HOME 'c' `d` \\n #e """},
             files={
                 "/srv/index.html": text("hello\n"),
                 "/run/secrets/key": secret(KEY),

@@ -105,7 +105,7 @@ def test_environment_is_passed_unchanged(applied: Step) -> None:
         each.partition("=")[::2] for each in applied.inside("web", "cat", "/proc/1/environ").split("\0")
     )
     assert {name: found.get(name) for name in TRICKY_VARIABLES} == TRICKY_VARIABLES
-    assert (found["KEY"], found["PLAIN"]) == ("GMCANARYkey", "a=b c")
+    assert (found["KEY"], found["PLAIN"]) == ("GMCANARYkey", """ "a=b" $HOME 'c' `d` \\n #e """)
 
 
 def test_entrypoint_command_and_user(applied: Step) -> None:
