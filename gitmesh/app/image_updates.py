@@ -14,6 +14,7 @@ from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.registry_logins import with_logins
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
+from gitmesh.app.workspace.edited_tags import TagHistory, confirmation_key
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
@@ -22,6 +23,7 @@ from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_una
 from gitmesh.images.update import ImageLine, ImageUpdate, image_lines, set_image
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import drop, put
 
 _DEFINITION = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/module\.yaml")
 _REFERENCE = re.compile(r"(?!sha256:)(?:([^@\s]+):)?(\w[\w.-]{0,127})(?:@(sha256:[0-9a-f]{64}))?", re.ASCII)
@@ -127,10 +129,23 @@ def updated_definitions(checkout: Checkout, found: ImageLookups) -> dict[str, by
     A module is skipped if any of its lookups failed, because its server and worker versions must match.
     """
     failed = {line.module for line, _ in found.errors}
+    history = TagHistory(checkout.folder, "HEAD")
     changes: dict[str, bytes] = {}
     for each in found.updates:
         path = each.line.file
-        if each.changes and each.line.module not in failed:
+        if each.line.module not in failed:
             with edit_errors(path):
-                changes[path] = each.applied(changes.get(path, checkout.files[path]))
-    return changes
+                changes[path] = _with_update(changes.get(path, checkout.files[path]), each, history)
+    return {path: blob for path, blob in changes.items() if blob != checkout.files[path]}
+
+
+def _with_update(blob: bytes, update: ImageUpdate, history: TagHistory) -> bytes:
+    """Apply an update to a definition, and record if the registry gave a known digest another tag."""
+    line = update.line
+    if update.changes:
+        blob = drop(update.applied(blob), ["exceptions", confirmation_key(line.image)])
+    image = f"{line.repository}:{update.tag}@{update.digest}"
+    if update.remote and (earlier := history.earlier_tag(line.module, image)):
+        reason = f"The registry serves the same image as for {earlier}."
+        blob = put(blob, ["exceptions", confirmation_key(image)], reason)
+    return blob

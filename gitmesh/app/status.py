@@ -11,6 +11,7 @@ from msgspec import Struct, ValidationError, convert
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
+from gitmesh.app.nodes.pinned_tags import with_pinned_tags
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RemoteError
@@ -33,6 +34,12 @@ def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
     """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
     with status_errors(repo):
         return Overview.of(collect_status(repo, credentials))
+
+
+def read_status_with_versions(repo: Path | None, credentials: Path | None) -> Overview:
+    """Like `read_status`, but also search the history for edited image tags."""
+    with status_errors(repo):
+        return Overview.of(with_pinned_tags(collect_status(repo, credentials), open_settings(repo)))
 
 
 @contextmanager

@@ -10,14 +10,19 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.mesh_status import open_readable
+from gitmesh.app.nodes.pinned_tags import with_pinned_tags
 from gitmesh.app.nodes.sync_rounds import Round, is_deployed, sync_rounds
 from gitmesh.app.status import expiry_error, filter_status, status_errors
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.edited_tags import describe_edited_tag
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.ids import module_of
 from gitmesh.report.causes import fold_causes, subject_node
 from gitmesh.report.overview import Overview, describe_cause
+from gitmesh.report.safe import safe
+from gitmesh.report.status import MeshStatus
 
 
 class Outcome(StrEnum):
@@ -50,6 +55,7 @@ def sync_mesh(
                     with fetch_origin_state(checkout.folder):
                         pass
                 checkout.fetched()  # later edits are checked against the record in the clone
+                _warn_about_edited_tags(status, checkout)
                 return outcome, round_
             if round_.main_is(Reason.AWAITS_DEPLOY) and not status.controller:
                 on_waiting("no node runs the controller, so CI or a git hook must deploy main")
@@ -82,6 +88,15 @@ def outcome_of(round_: Round) -> Outcome | None:
     if any(each.severity.needs_attention for each in conditions):
         return Outcome.FAILED
     return Outcome.INCOMPLETE if conditions else Outcome.HEALTHY
+
+
+def _warn_about_edited_tags(status: MeshStatus, checkout: Checkout) -> None:
+    services = with_pinned_tags(status, checkout).services
+    by_module = {module_of(id_): facts for id_, facts in services.items()}
+    for module, facts in sorted(by_module.items()):
+        for image, earlier in facts.pinned_tags.items():
+            problem = safe(describe_edited_tag(image, earlier))
+            warn(f"warning: {problem}\n  try: gitmesh image pin {module}")
 
 
 def _check_pushed(folder: Path) -> None:

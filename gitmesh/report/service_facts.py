@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.resolve.uniqueness import normalise_name
 
 
@@ -16,6 +17,16 @@ class ServiceFacts(Struct, frozen=True):
 
     urls: tuple[str, ...] = ()
     images: Mapping[str, str] = field(default_factory=dict)
+    pinned_tags: Mapping[str, str] = field(default_factory=dict)
+    """The tag that the digest selects, for each image whose tag was edited."""
+
+    def selected_images(self) -> dict[str, str]:
+        """Return each container's image, named with the tag that its digest selects."""
+        selected = dict(self.images)
+        for container, image in self.images.items():
+            if tag := self.pinned_tags.get(image):
+                selected[container] = image.replace(f":{tag_of(image)}@", f":{tag}@")
+        return selected
 
 
 def service_facts(declarations: Iterable[DeclarationOutline]) -> dict[str, ServiceFacts]:

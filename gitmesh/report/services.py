@@ -43,6 +43,7 @@ def services_of(overview: Overview) -> list[Service]:
     for node in status.nodes:
         for id_, state in node.assignments.items():
             facts = status.services.get(id_, ServiceFacts())
+            images = facts.selected_images()
             points = backups[id_].points if id_ in backups else ()
             found.append(
                 Service(
@@ -51,8 +52,8 @@ def services_of(overview: Overview) -> list[Service]:
                     node=node.node,
                     state=impaired.get(id_, HEALTHY) if state == APPLIED else state,
                     urls=facts.urls,
-                    images=facts.images,
-                    version=", ".join(dict.fromkeys(map(tag_of, facts.images.values()))),
+                    images=images,
+                    version=", ".join(dict.fromkeys(map(tag_of, images.values()))),
                     last_backup=points[-1].time if points else None,
                 )
             )

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.nodes.mesh_status import PublishedMesh, fetch_with_reports, status_of
+from gitmesh.app.nodes.pinned_tags import with_pinned_tags
 from gitmesh.app.status import status_errors
 from gitmesh.app.workspace.origin import open_origin
 from gitmesh.core.model import size_limits
@@ -47,7 +48,7 @@ def collect_snapshot(
     with status_errors(repo):
         on_progress("reading the nodes' reports")
         published = fetch_with_reports(repo, credentials)
-        overview = Overview.of(status_of(published, credentials))
+        overview = Overview.of(with_pinned_tags(status_of(published, credentials), published.checkout))
         if previous and previous.digest == published.head.deploy_sha256:
             return replace(previous, overview=overview)
         on_progress("reading recent deploys")

@@ -10,6 +10,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.edited_tags import edited_tag_warnings
 from gitmesh.app.workspace.git_hints import gitignore_warnings, irreversible_refusals, with_history
 from gitmesh.app.workspace.mesh_warnings import mesh_warnings
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
@@ -31,6 +32,7 @@ class CheckedMesh(Struct, frozen=True):
         if working_tree:
             found += tuple(gitignore_warnings(self.checkout))
         if not self.refusals:
+            found += tuple(edited_tag_warnings(self.checkout))
             found = sort_refusals([*found, *mesh_warnings(self.checkout, self.resolution)])
         return found + plaintext_password_warnings(self.checkout.mesh)
 

@@ -28,7 +28,7 @@ from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.repo.git.history import files_at
-from gitmesh.repo.git.log import history_contains
+from gitmesh.repo.git.log import superseded_files
 from gitmesh.repo.git.run import RepoError
 
 
@@ -65,23 +65,25 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     return [relocate_refusal(each, mesh.dropped_in) for each in found]
 
 
-def replayed_handed_files(checkout: Checkout) -> dict[str, bytes]:
-    """Return the deployed content, by path, of each handed file that was reverted to an earlier deploy.
+def reverted_handed_files(checkout: Checkout) -> dict[str, bytes]:
+    """Return the handed files that are back at an earlier committed version, by path."""
+    if not checkout.mesh.handed:
+        return {}
+    paths = superseded_files(checkout.folder, checkout.commit or "HEAD", "handed", checkout.files)
+    return {path: checkout.files[path] for path in paths}
 
-    The vault never imports the same file twice (G6).
+
+def replayed_handed_files(checkout: Checkout) -> dict[str, bytes | None]:
+    """Return the file whose value the vault keeps, by path, for each handed file that it will ignore.
+
+    The vault never imports the same file twice (G6), even after the revert is deployed.
     """
-    paths = [f"handed/{name}.yaml" for name in checkout.mesh.handed]
-    branch = f"refs/remotes/origin/{checkout.mesh.branch}"
-    with suppress(RepoError):
-        if deployed := paths and checkout.deployed_commit():
-            blobs = files_at(checkout.folder, [f"{deployed}:{path}" for path in paths])
-            return {
-                path: blob
-                for path, blob in zip(paths, blobs, strict=True)
-                if blob
-                and blob != checkout.files[path]
-                and history_contains(checkout.folder, branch, checkout.files[path])
-            }
+    # The deploy branch grows daily, so read its history only after a revert.
+    if reverted := reverted_handed_files(checkout):
+        branch = f"refs/remotes/origin/{checkout.mesh.branch}"
+        kept = superseded_files(checkout.folder, branch, "handed", reverted)
+        with suppress(RepoError):
+            return dict(zip(kept, files_at(checkout.folder, list(kept.values())), strict=True))
     return {}
 
 

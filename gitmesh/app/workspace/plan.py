@@ -12,11 +12,12 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.check import check_checkout
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed_files
+from gitmesh.app.workspace.edited_tags import edited_tag_warnings
+from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed_files, reverted_handed_files
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision
+from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision, fetch_deployed
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
 
@@ -30,7 +31,7 @@ class UnresolvedCommitError(Exception):
 
 
 class PlannedChange(Struct, frozen=True):
-    """The plan from `base` to `head`, with the warnings that only `head` has."""
+    """The plan from `base` to `head`, with its edited tags and the warnings that only `head` has."""
 
     base: Checkout
     head: Checkout
@@ -53,6 +54,9 @@ def plan_revisions(
     if base is None:
         on_progress("fetching origin")
         new = new if new.refused else new.fetched(_NOT_FETCHED)
+    elif reverted_handed_files(new):
+        # A revert takes effect only if the value that it replaces was never deployed.
+        fetch_deployed(new.folder, new.mesh.branch)
     if base is None and head is None:
         new = merge_with_deployed(new)
     return plan_checkout(new, base, on_progress)
@@ -89,14 +93,25 @@ def plan_checkout(
         if warnings and not old.refused
         else set()
     )
-    if kept := {
-        path: blob for path, blob in replayed_handed_files(new).items() if old.files.get(path) == blob
-    }:
+    if kept := _ineffective_handed_files(old, new):
         after = new.with_files(kept).resolve()[0]
-    new_warnings = sort_refusals([each for each in warnings if (each.subject, each.message) not in known])
+    added = [each for each in warnings if (each.subject, each.message) not in known]
+    new_warnings = sort_refusals([*added, *edited_tag_warnings(new)])
     published, has_rollouts = None, old.mesh.rollout or new.mesh.rollout
     if has_rollouts and old.commit == approved_commit(new.folder, new.mesh.branch):
         from gitmesh.deploy.snapshots import read_fetched  # lazy: only rollouts need the history
 
         published = read_fetched(new.folder, new.mesh.branch)
     return PlannedChange(old, new, plan_mesh(before, after, published), new_warnings)
+
+
+def _ineffective_handed_files(old: Checkout, new: Checkout) -> dict[str, bytes]:
+    """Return the `old` content of each handed file whose change leaves the vault's value as it is."""
+    if old.mesh.handed == new.mesh.handed:
+        return {}
+    before, after = replayed_handed_files(old), replayed_handed_files(new)
+    return {
+        path: old.files[path]
+        for path in {*before, *after} & old.files.keys() & new.files.keys()
+        if before.get(path, old.files[path]) == after.get(path, new.files[path])
+    }

@@ -46,13 +46,13 @@ def list_services(
     """
     from msgspec import to_builtins
 
-    from gitmesh.app.status import filter_status, read_status
+    from gitmesh.app.status import filter_status, read_status_with_versions
     from gitmesh.report.services import SERVICE_STATES, service_table, services_of
 
     with report_errors_as(form):
         if unknown := [each for each in states if each not in SERVICE_STATES]:
             raise UsageError(f"unknown state `{unknown[0]}`; available: {', '.join(SERVICE_STATES)}")
-        overview = read_status(repo, credentials)
+        overview = read_status_with_versions(repo, credentials)
         overview = filter_status(overview, names, "gitmesh list") if names else overview
     services = [each for each in services_of(overview) if not states or each.state in states]
     if form == "json":

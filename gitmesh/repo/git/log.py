@@ -6,7 +6,7 @@ import hashlib
 import os
 import re
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 
 from msgspec import Struct
@@ -49,10 +49,46 @@ def fork_point(repo: Path, commit: str) -> str | None:
     return _git(repo, "merge-base", "HEAD", commit).stdout.decode().strip() or None
 
 
-def history_contains(repo: Path, tip: str, content: bytes) -> bool:
-    """Return whether any file in the available history of `tip` had this content."""
-    blob = hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
-    return bool(_git(repo, "log", "-1", "--format=%H", f"--find-object={blob}", tip, "--").stdout)
+def superseded_files(repo: Path, tip: str, pattern: str, files: Mapping[str, bytes]) -> dict[str, str]:
+    """Return the `files` that repeat an earlier version from the history of `pattern` up to `tip`.
+
+    Each path maps to the blob id of the version that was introduced last. A revert introduces no version.
+    """
+    options = ("--raw", "--no-abbrev", "--diff-filter=AM")
+    versions: dict[str, list[str]] = {}
+    for line in _changes(repo, *options, "--format=", tip, "--", pattern).splitlines():
+        if line.startswith(":"):
+            _, _, _, blob, _, path = line.split(maxsplit=5)
+            known = versions.setdefault(path, [])
+            if blob not in known:
+                known.append(blob)
+    found = {}
+    for path, (*earlier, newest) in versions.items():
+        if path in files and _blob_id(files[path]) in earlier:
+            found[path] = newest
+    return found
+
+
+def _blob_id(content: bytes) -> str:
+    return hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
+
+
+def added_lines(
+    repo: Path, tips: Iterable[str], patterns: Iterable[str], text: str
+) -> Iterator[tuple[str, list[str]]]:
+    """Yield (path, added lines that contain `text`) for each change up to `tips`, oldest first."""
+    options = ("--patch", "--unified=0", "--no-prefix", "--text", "--no-textconv", f"-G{re.escape(text)}")
+    patches = _changes(repo, *options, "--format=", *tips, "--", *patterns)
+    for patch in patches.split("\n+++ ")[1:]:
+        path, *lines = patch.split("\n")
+        yield path, [line[1:] for line in lines if line.startswith("+") and text in line]
+
+
+def _changes(repo: Path, *arguments: str) -> str:
+    """Return `git log` for the available history, oldest first and regardless of the user's settings."""
+    order = ("--reverse", "--topo-order", "--root", "--ignore-missing")
+    plain = ("--no-renames", "--no-follow", "--no-color", "--no-show-signature")
+    return _git(repo, "log", *order, *plain, *arguments).stdout.decode("utf-8", "replace")
 
 
 def untracked_paths(repo: Path, paths: Iterable[str]) -> list[str]:

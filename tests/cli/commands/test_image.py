@@ -235,3 +235,21 @@ def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
         assert subprocess.run(["sh", "-c", recipe], cwd=job, env=variables).returncode == code
     assert git(origin, "rev-list", "--count", "main") == "2"
     assert git(origin, "show", "main:modules/notes/module.yaml").count(f"notes:1.1@{digest}") == 2
+
+
+def test_second_tag_of_an_image_is_accepted_once_the_registry_confirms_it(mesh, registry):
+    def is_reported():
+        warnings = json.loads(run("check", "--format", "json")).get("warnings", ())
+        return "image-differs" in [each["code"] for each in warnings]
+
+    digest, newer = registry.push("example/notes:2.4.1"), registry.push("example/notes:2.5")
+    file = write_notes_module(mesh, f":latest@{digest}")
+    git(mesh, "init", "-q")
+    commit(mesh)
+    file.write_bytes(file.read_bytes().replace(b"latest", b"2.4.1"))
+    run("image", "pin")  # asks no registry
+    assert is_reported()
+    run("image", "pin", "notes")
+    assert not is_reported() and "wrote" not in run("image", "pin", "notes")
+    run("image", "set", "notes", "2.5")
+    assert not is_reported() and file.read_bytes() == NOTES.format(f":2.5@{newer}").encode()

@@ -106,3 +106,33 @@ def test_warns_when_adopting_deployed_import_on_other_node(world):
     running.write_text(json.dumps([container("web", "a/b:1", [], [])]))
     done = gitmesh("node", "adopt", "sparta", "--from", running, "--repo", world.mesh).output
     assert "wiki@athens is already deployed; if these containers run on athens" in done
+
+
+def test_reverted_value_is_reported_until_the_vault_and_the_file_agree(world):
+    def is_reported():
+        checked = json.loads(gitmesh("check", "--repo", world.mesh, "--format", "json").stdout)
+        return "handed-missing" in [each["code"] for each in checked.get("warnings", ())]
+
+    def plan():
+        return gitmesh("plan", "HEAD~1", "--repo", world.mesh).output
+
+    hand(world, "roses4242")
+    world.commit_push()
+    world.deploy()  # which the clone has not fetched
+    assert "take-secret" in plan()
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    for _ in ("before the revert is deployed", "afterwards"):
+        output = plan()
+        assert "take-secret" not in output and "gitmesh hand wiki@athens.smtp-password" in output
+        assert is_reported()
+        git(world.mesh, "push", "-q", "origin", "main")
+        world.deploy()
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    assert not is_reported() and "take-secret" not in plan()
+
+
+def test_reverting_a_value_that_was_never_deployed_needs_no_fix(world):
+    hand(world, "roses4242")
+    world.commit_push()
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    assert "handed-missing" not in output_of(world, "check")

@@ -104,3 +104,48 @@ def test_clone_has_the_new_record_afterwards(mesh: World) -> None:
     mesh.commit_push()
     sync(mesh, "notes@athens", code=0)
     assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
+
+
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: str) -> None:
+    def warns(*command: str) -> bool:
+        done = gitmesh(*command, "--repo", mesh.mesh)
+        assert done.exit_code == 0, done.output
+        return "gitmesh image pin notes" in done.stderr
+
+    def version() -> str:
+        listed = gitmesh("list", "notes", "--repo", outdated_clone, "--format", "json")
+        return str(json.loads(listed.stdout)["services"][0]["version"])
+
+    def write_image(tag: str, digit: str) -> None:
+        image = f"docker.io/library/notes:{tag}@sha256:{digit * 64}"
+        mesh.edit("modules/notes/module.yaml", ["containers", "notes", "image"], image)
+
+    outdated_clone, site = mesh.folder / "clone", mesh.folder / "site"
+    git(mesh.folder, "clone", "-q", "-b", "main", mesh.origin, str(outdated_clone))
+    mesh.edit("mesh.yaml", ["gitmesh"], release)
+    write_image("1.77.3", "b")
+    mesh.commit_push()
+    mesh.deploy()
+    for tag in ("1.77.4", "1.77.5"):
+        write_image(tag, "b")
+        assert warns("check") and warns("plan")
+        mesh.commit_push()
+        mesh.deploy()
+        assert warns("check") and warns("plan") and version() == "1.77.3"
+    assert warns("sync", "notes@athens")
+    assert gitmesh("overview", site, "--repo", mesh.mesh).exit_code == 0
+    pages = "".join(each.read_text() for each in site.rglob("*.html"))
+    assert ">1.77.3</td>" in pages and "notes:1.77.3</dd>" in pages
+    assert ">1.77.5</td>" not in pages
+
+    mesh.edit("modules/notes/module.yaml", ["exceptions", f"1.77.5@{'b' * 12}"], "The same image.")
+    assert version() == "1.77.3"
+    mesh.commit_push()
+    assert not warns("sync", "notes@athens") and version() == "1.77.5"
+
+    write_image("1.77.6", "c")
+    assert not warns("check")
+    mesh.commit_push()
+    mesh.deploy()
+    assert version() == "1.77.6"
