@@ -1,7 +1,7 @@
 # Source: https://github.com/louislam/uptime-kuma/tree/2.5.3 (docker/dockerfile, server/server.js, server/auth.js,
 # server/notification-providers/smtp.js).
 #
-# Uptime Kuma has one user and no single sign-on. For ping monitors, add `capabilities: [NET_RAW]` and grant it.
+# Uptime Kuma has one user and no single sign-on.
 module: uptime-kuma
 about: Uptime monitoring with status pages.
 requires:
@@ -19,8 +19,9 @@ containers:
     image: docker.io/louislam/uptime-kuma:2.5.3-rootless
     upgrade: {minor: automatic}
     user: '1000:1000'
-    command: [sh, -c, node mesh-prepare.js && exec node server/server.js]
+    command: [/opt/mesh/start]
     files:
+      /opt/mesh/start: {from: start.sh, mode: '0555'}
       /app/mesh-prepare.js: {from: prepare.js}
       /run/secrets/mesh.json:
         json: {url: '${web:url}', password: '${admin:value}'}

@@ -32,14 +32,18 @@ async function configureMetrics(user_id) {
   await Settings.set('apiKeysEnabled', true);
 }
 
+// Monitoring must start even without an integration. An error's message can quote SQL with secrets.
+const logFailure = (integration) => (error) =>
+  console.error(`${integration} could not be configured (${error.code ?? error.name}); restart Uptime Kuma to try again`);
+
 async function main() {
   Database.initDataDir({});
   Database.writeDBConfig({ type: 'sqlite' });
   await Database.connect();
   await Database.patch();
   const administrator = await ensureAdministrator();
-  await configureMail(administrator);
-  await configureMetrics(administrator);
+  await configureMail(administrator).catch(logFailure('mail'));
+  await configureMetrics(administrator).catch(logFailure('metrics'));
   await Settings.set('primaryBaseURL', mesh.url, 'general');
   await Settings.set('trustProxy', true, 'general');
   await Database.close();
