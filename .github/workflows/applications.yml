@@ -15,6 +15,21 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  pins:
+    name: Image pins
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Install gitmesh and skopeo
+        run: |
+          sudo apt-get update -qq && sudo apt-get install -y -qq skopeo
+          python3 -m venv .venv && .venv/bin/pip install -q --constraint constraints.txt --editable .
+      - name: Compare the pins with the registries
+        run: .venv/bin/python -m tools.check_pins
+
   upstream:
     name: Upstream images (${{ matrix.tests }})
     strategy:

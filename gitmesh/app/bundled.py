@@ -36,7 +36,7 @@ from gitmesh.catalogue.merge import MergedDefinition, is_outdated, merge_definit
 from gitmesh.catalogue.vendor import diff
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.images.registry import Images
-from gitmesh.images.update import architecture_mismatch, image_lines, pin_image
+from gitmesh.images.update import architecture_mismatch, image_lines, pin_and_find_patch
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.yaml.document import read
 from gitmesh.report.vendor_result import VendorResult
@@ -252,9 +252,16 @@ def _pin_images(checkout: Checkout, changes: Changes, on_progress: Callable[[str
     ]
     if not lines:
         return PinnedFiles(changes)
-    found = look_up_images(checkout, lines, pin_image, on_progress)
+    found = look_up_images(checkout, lines, pin_and_find_patch, on_progress)
     for line, error in found.errors:
         raise CommandError(f"cannot pin {line.image}: {error}\nnothing was written", error.command)
+    for update in found.updates:
+        if update.patch:
+            line = update.line
+            warn(
+                f"{line.image} has a newer release, which may have security fixes\n"
+                f"afterwards, run: gitmesh image set {line.module} {line.repository}:{update.patch}"
+            )
     return PinnedFiles(
         {**changes, **updated_definitions(replace(checkout, files=files), found)},
         {each.line.image: each.remote for each in found.updates if each.remote},

@@ -119,11 +119,11 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     return RemoteImage(digest, str(config.get("User") or ""), tuple(numbers), tuple(architectures), config)
 
 
-def tags(repository: str, registries: Mapping[str, Registry]) -> list[str]:
+def tags(repository: str, registries: Mapping[str, Registry], *, within_seconds: int = 0) -> list[str]:
     """Fetch the tags of a repository such as `docker.io/library/nginx`. Raises `RegistryError`."""
-    return list(
-        _parse_response(repository, _query_registry(repository, registries, "list-tags")).get("Tags") or ()
-    )
+    deadline = [f"--command-timeout={within_seconds}s"] if within_seconds else []
+    response = _query_registry(repository, registries, *deadline, "list-tags")
+    return list(_parse_response(repository, response).get("Tags") or ())
 
 
 def _parse_response(name: str, blob: bytes) -> dict[str, Json]:

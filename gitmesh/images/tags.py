@@ -53,6 +53,12 @@ def newest(tag: str, tags: Iterable[str], fixed: int) -> str:
     return later[max(later)] if later else tag
 
 
+def newest_patch(tag: str, tags: Iterable[str]) -> str:
+    """Return the newest tag of the same major version that differs only in its last number or build."""
+    version = parse(tag)
+    return tag if version is None else newest(tag, tags, max(len(version.numbers) - 1, major_numbers(tag)))
+
+
 def major_numbers(tag: str) -> int:
     """Return how many numbers form the major version: two before 1.0, otherwise one."""
     version = parse(tag)

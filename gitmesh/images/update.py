@@ -66,6 +66,8 @@ class ImageUpdate(Struct, frozen=True):
     warning: str = ""
     """A warning that the image may not support a node's architecture."""
     remote: RemoteImage | None = None
+    patch: str | None = None
+    """The tag of a newer patch release that was not selected."""
 
     @property
     def changes(self) -> bool:
@@ -130,6 +132,17 @@ def complete_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
 def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     """Return an update to the tag's current digest. Raises `RegistryError`."""
     return _update_to_tag(line, line.tag, mesh)
+
+
+def pin_and_find_patch(line: ImageLine, mesh: Mesh) -> ImageUpdate:
+    """Like `pin_image`, but also name a newer patch release if the registry lists its tags promptly."""
+    update = pin_image(line, mesh)
+    try:
+        known = registry.tags(line.repository, mesh.registries, within_seconds=5)
+    except RegistryError:
+        return update  # some mirrors list no tags, and some repositories have hundreds of pages
+    patch = tags.newest_patch(line.tag, known)
+    return update if patch == line.tag else replace(update, patch=patch)
 
 
 def set_image(line: ImageLine, mesh: Mesh, *, tag: str, digest: str | None) -> ImageUpdate:

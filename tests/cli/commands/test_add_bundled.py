@@ -145,6 +145,17 @@ def test_pins_the_index_and_adds_the_missing_database(world, registry):
 
 
 @pytest.mark.real
+def test_mentions_a_newer_patch_release_but_pins_the_bundled_one(world, registry):
+    digests = {tag: registry.push(f"example/blog:{tag}") for tag in ("1.0", "1.2", "2.0")}
+    prepare(world, registry)
+    (command,) = re.findall(r"gitmesh (image set .*)", add(world, "blog", *ON_ATHENS).stderr)
+    module = world.mesh / "modules/blog/module.yaml"
+    assert digests["1.0"] in module.read_text()
+    gitmesh(*command.split(), "--repo", world.mesh)
+    assert digests["1.2"] in module.read_text()
+
+
+@pytest.mark.real
 def test_failed_lookup_or_wrong_architecture_writes_nothing(world, registry):
     world.edit("nodes/athens.yaml", ["machine", "arch"], "aarch64")
     prepare(world)

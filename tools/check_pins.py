@@ -1,0 +1,46 @@
+"""Compare the bundled modules' images with their registries. Exit with 1 if a pin needs an update."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+
+from gitmesh.catalogue.bundled import definitions, release_files
+from gitmesh.core.model.mesh import Registry
+from gitmesh.images import registry, tags
+from gitmesh.images.update import ImageLine, image_lines
+from gitmesh.repo.yaml.document import read
+
+_ARCHITECTURES = ("amd64", "arm64")
+
+
+def find_problems(line: ImageLine, registries: Mapping[str, Registry]) -> Iterator[str]:
+    """Yield the reasons to change the pin. Print a newer release series, which is no failure."""
+    try:
+        pinned = registry.inspect(line.image, registries)
+        known = registry.tags(line.repository, registries)
+    except registry.RegistryError as error:
+        yield str(error)
+        return
+    for architecture in _ARCHITECTURES:
+        if architecture not in pinned.architectures:
+            yield f"not built for {architecture}"
+    patch, latest = tags.newest_patch(line.tag, known), tags.newest(line.tag, known, 0)
+    if patch != line.tag:
+        yield f"superseded by {patch}"
+    if latest != patch:
+        print(f"note: {line.module}: {line.repository} is at {latest}; check that {line.tag} is supported")
+
+
+def main() -> int:
+    files, status = release_files(), 0
+    for path in definitions(files):
+        for line in image_lines(path, read(path, files[path])[0]):
+            for problem in find_problems(line, {}):
+                print(f"error: {line.module}: {line.repository}:{line.tag}: {problem}")
+                status = 1
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())
