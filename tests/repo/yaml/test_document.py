@@ -227,7 +227,7 @@ def fail_if_parsed(*_: object, **__: object) -> Any:
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("content", [b"k: v\n" * 1_000_000, b"[" * 5_000_000, b"\xff" * (MAX_BYTES + 1)])
 def test_row_24_a_large_file_is_refused_unparsed(monkeypatch: pytest.MonkeyPatch, content: bytes) -> None:
-    monkeypatch.setattr(document, "_load", fail_if_parsed)
+    monkeypatch.setattr(document, "_load_fast", fail_if_parsed)
     monkeypatch.setattr(document, "_read_slowly", fail_if_parsed)
     value, [refusal] = document.read("f.yaml", content)
     assert (value, refusal.code) == (None, Code.FILE_TOO_LARGE)
@@ -242,7 +242,7 @@ BOMB = "a: &a [x, x]\n" + "".join(
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("text", [BOMB, "a: &a [*a]\n", "&a a: *a\n"])
 def test_row_24_an_alias_bomb_is_never_expanded(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    monkeypatch.setattr(document, "_load", fail_if_parsed)
+    monkeypatch.setattr(document, "_load_fast", fail_if_parsed)
     assert {code for code, _, _ in refused(text)} == {Code.YAML_FEATURE}
 
 
