@@ -70,8 +70,9 @@ def _download_wheel(python: str, version: str, settings: Mapping[str, str], down
     public_host = run_command([python, "-c", _PRINT_PUBLIC_HOST]).stdout.strip()
     for option in ("PIP_EXTRA_INDEX_URL", "PIP_INDEX_URL"):
         for index in settings.get(option, "").split():
-            if urlsplit(index).hostname != public_host:
-                sources.append({"PIP_INDEX_URL": index, "PIP_EXTRA_INDEX_URL": index})
+            if urlsplit(index).hostname == public_host:
+                continue
+            sources.append({"PIP_INDEX_URL": index, "PIP_EXTRA_INDEX_URL": index})
     if not sources:
         raise BrokenReleaseError(
             "pip has no private index, and the gitmesh package on PyPI is an unrelated project; set "
