@@ -15,7 +15,7 @@ requires:
 containers:
   mediawiki:
     # 1.43 has long-term support. Single sign-on and object storage need extensions that the image does not include.
-    image: docker.io/library/mediawiki:1.43.9
+    image: docker.io/library/mediawiki:1.43.11
     upgrade: {minor: confirmed}
     user: '33:33'
     env:
