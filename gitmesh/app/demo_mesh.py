@@ -68,6 +68,13 @@ class DemoMesh(Struct, frozen=True):
         (self.clone / "assignments/delphi/gitmesh-vault.yaml").write_text("holds: [mesh-vault]\n")
         (self.clone / "assignments/athens/guestbook.yaml").write_text("# Runs the guestbook on athens.\n")
 
+        # Only root can give files to another user, so the modules ask for the current one.
+        user = f"{os.geteuid()}:{os.getegid()}"
+        for name in ("caddy", "guestbook", "postgres"):
+            self._set_yaml(f"modules/{name}/module.yaml", ["containers", name, "user"], user)
+        for name, directory in (("caddy", "data"), ("gitmesh-vault", "store"), ("postgres", "data")):
+            self._set_yaml(f"modules/{name}/module.yaml", ["requires", directory, "owner"], user)
+
         module = self.clone / "modules/guestbook/module.yaml"
         if self.caddy:
             (self.clone / "assignments/delphi/caddy.yaml").write_text("holds: [mesh-edge]\n")

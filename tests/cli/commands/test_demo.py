@@ -52,9 +52,9 @@ def test_demo_ends_healthy_with_the_installed_servers(
     assert done.output.count("Left out:") == len(missing)
     assert done.output.count("200 OK") == (1 if POSTGRES in missing else 2)
 
-    status = json.loads(
-        CliRunner().invoke(cli, ["status", "--repo", str(folder / "mesh"), "--format", "json"]).stdout
-    )
+    shown = CliRunner().invoke(cli, ["status", "--repo", str(folder / "mesh"), "--format", "json"])
+    assert shown.exit_code == 0, (shown.output, shown.exception)
+    status = json.loads(shown.stdout)
     assert (status["settled"], status["causes"]) == (True, [])
     assigned = {name for node in status["nodes"] for name in node["assignments"]}
     assert assigned == {CADDY, POSTGRES, GUESTBOOK, "gitmesh-vault@delphi"}.difference(missing)

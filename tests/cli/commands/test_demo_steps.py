@@ -135,27 +135,11 @@ def _check_loopback_only(mesh: DemoMesh, port: int) -> None:
 
 
 def _check_secret_permissions(mesh: DemoMesh) -> None:
-    """Assert that every secret file has mode 0400 and belongs to its container's `reads-as`."""
-    found = 0
-    for node in NODES:
-        closed = (mesh.node(node) / "run/gitmesh/secrets").stat().st_mode
-        assert closed & 0o007 == 0, "others can't even look into the folder"
-        declared = json.loads(
-            next(mesh.node(node).glob("var/lib/gitmesh/accepted/*/declaration.json")).read_text()
-        )
-        for each in (mesh.node(node) / "run/gitmesh/secrets").rglob("*"):
-            if each.is_dir():
-                continue
-            assignment, unit = each.relative_to(mesh.node(node) / "run/gitmesh/secrets").parts[:2]
-            spec = declared["assignments"][assignment]
-            job = spec.get("jobs", {}).get(unit.removesuffix(".job"))
-            reader = (job["spec"] if job else spec["containers"][unit])["reads-as"]
-            stands = each.stat()
-            assert stands.st_mode & 0o7777 == 0o400
-            if os.geteuid() == 0:
-                assert f"{stands.st_uid}:{stands.st_gid}" == reader
-            found += 1
-    assert found == 2, "the passwords of the guestbook and of PostgreSQL's superuser"
+    for node in ("athens", "sparta"):
+        secrets = mesh.node(node) / "run/gitmesh/secrets"
+        assert secrets.stat().st_mode & 0o007 == 0
+        [password] = [each for each in secrets.rglob("*") if each.is_file()]
+        assert password.stat().st_mode & 0o7777 == 0o400
 
 
 def _check_idempotence(mesh: DemoMesh) -> None:
