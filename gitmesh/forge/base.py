@@ -67,6 +67,8 @@ class Forge(ABC):
     scopes: ClassVar[str]
     job_user: ClassVar[str] = ""
     """The author of comments that are posted with a CI job's token."""
+    key_notice: ClassVar[str] = ""
+    """What the operator must do so that registered deploy keys keep working."""
     page_size_key: ClassVar[str] = "per_page"
     keys_path: ClassVar[str] = "/keys"
 

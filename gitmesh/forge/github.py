@@ -6,7 +6,15 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Self
 
-from gitmesh.forge.base import Forge, ForgeChange, ForgePlan, describe_ci, describe_protection, differing_keys
+from gitmesh.forge.base import (
+    DeployKey,
+    Forge,
+    ForgeChange,
+    ForgePlan,
+    describe_ci,
+    describe_protection,
+    differing_keys,
+)
 from gitmesh.forge.client import ForgeError, ForgeProblem
 
 _KEEP_HISTORY: Mapping[str, Any] = {"deletion": None, "non_fast_forward": None}
@@ -30,6 +38,10 @@ class GitHub(Forge):
     token_page = "/settings/tokens"  # noqa: S105 - not a secret
     scopes = "the scopes repo and read:org (and write:public_key for --ssh-key)"
     job_user = "github-actions[bot]"
+    key_notice = (
+        "keep this token: if it is deleted or revoked, GitHub also deletes the nodes' deploy keys; "
+        "to restore them, run `gitmesh forge setup`"
+    )
 
     @property
     def api_url(self) -> str:
@@ -73,6 +85,18 @@ class GitHub(Forge):
             for name in sorted({each["slug"] for each in origin.read_all("/teams")} - teams):
                 grant = partial(self.api.request, "PUT", f"/orgs/{self.owner}/teams/{name}{self.path}", body)
                 yield ForgeChange(self.full_name, "reader", f"let the team {name} read", grant)
+
+    def add_deploy_key(self, key: DeployKey) -> None:
+        try:
+            super().add_deploy_key(key)
+        except ForgeError as error:
+            if "Deploy keys are disabled" not in error.reason:  # other causes have the same status and code
+                raise
+            message = (
+                f"the nodes need deploy keys, which the organisation {self.owner} has disabled\n"
+                f"an owner can enable them at {self.server}/organizations/{self.owner}/settings/deploy_keys"
+            )
+            raise ForgeError(ForgeProblem.FORBIDDEN, message, error.reason) from None
 
     def _plan_ruleset(
         self, branch: str, threat: str, rules: Mapping[str, Any], bypass: list[Any]

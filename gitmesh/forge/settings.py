@@ -6,7 +6,7 @@ after an interruption therefore all use the same plan.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from functools import partial
 
 from gitmesh.forge.base import DeployKey, Forge, ForgeChange, ForgePlan
@@ -47,7 +47,9 @@ def plan_protection(origin: Forge, check: str, deploy_branch: str, keys_only: bo
     yield from origin.plan_deploy_protection(deploy_branch, keys_only)
 
 
-def plan_keys(forge: Forge, wanted: Collection[DeployKey], remove: Collection[str] | None = ()) -> ForgePlan:
+def plan_keys(
+    forge: Forge, wanted: Collection[DeployKey], remove: Collection[str] | None = ()
+) -> Iterator[ForgeChange]:
     """Plan to register the `wanted` keys, and to delete the managed keys whose titles are in `remove`.
 
     Titles are given without KEY_PREFIX. If `remove` is None, all other managed keys are deleted.

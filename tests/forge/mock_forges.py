@@ -92,6 +92,7 @@ class MockGitHub(MockForge):
     def __init__(self) -> None:
         super().__init__()
         self.objects |= {"/users/acme": {"type": "Organization"}, "/users/operator": {"type": "User"}}
+        self.allows_deploy_keys = True
 
     def write(self, method: str, path: str, body: Any) -> Any:
         repository = "/".join(path.split("/")[:4])
@@ -110,6 +111,7 @@ class MockGitHub(MockForge):
             case "PUT", "orgs", _, "teams", team, "repos", owner, name:
                 return super().write("POST", f"/repos/{owner}/{name}/teams", {"slug": team, **body})
             case "POST", *_, "keys":
+                _reject_if(not self.allows_deploy_keys, "Deploy keys are disabled for this repository")
                 _reject_if(
                     any(each["key"] == body["key"] for each in self._all("keys")), "key is already in use"
                 )

@@ -121,6 +121,8 @@ def test_running_mesh_moves_and_an_offline_node_follows_later(operator: Operator
     operator.on_node("delphi", "deploy")
     operator.on_node("delphi", "pull")
     assert world.installed("delphi").origin == world.origin
+    assert operator.setup(75)["waiting"].keys() == {"delphi"} and not world.refs(MOVED_REF)
+    operator.on_node("delphi", "pull")
     assert operator.setup(75)["waiting"].keys() == {"delphi", "athens"}
     operator.on_node("delphi", "pull")
     origin = world.installed("delphi").origin

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 import subprocess
@@ -11,9 +12,10 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
+from gitmesh.trust.documents import MOVED_REF
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
-from tests.forge.mock_forges import TOKEN, MockForge
+from tests.forge.mock_forges import TOKEN, MockForge, MockGitHub
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
@@ -21,7 +23,7 @@ HOST_KEY = "127.0.0.1 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIPwxhv95+8XFqwtfwICe7S
 _SSH = """\
 #!/bin/sh
 cd "$(dirname "$0")"
-if [ -e denied ]; then echo 'Permission denied (publickey).' >&2; exit 255; fi
+if echo "$*" | grep -qsf denied; then echo 'Permission denied (publickey).' >&2; exit 255; fi
 for command; do :; done
 exec sh -c "$command"
 """
@@ -51,6 +53,42 @@ def set_up(site: World, code: int, *arguments: str) -> Result:
     return done
 
 
+def on_node(site: World, node: str, *command: str) -> str:
+    done = gitmesh(*command, "--root", site.root(node))
+    assert done.exit_code == 0, (done.output, done.exception)
+    return done.stdout
+
+
+def deploy_to(site: World, *nodes: str) -> None:
+    on_node(site, "delphi", "deploy")
+    for node in nodes:
+        on_node(site, node, "pull")
+
+
+def start(site: World, *nodes: str) -> None:
+    for name in ("athens/gitea", "sparta/postgres", "delphi/caddy"):
+        (site.mesh / f"assignments/{name}.yaml").unlink()
+    for node in nodes:
+        site.enrol(node)
+    site.commit_push()
+    deploy_to(site, *nodes)
+
+
+def deny(site: World, path: Path) -> Path:
+    """Reject SSH connections that use files under `path`, until the returned file is deleted."""
+    denied = site.folder / "forge/denied"
+    denied.write_text(str(path))
+    return denied
+
+
+def assert_old_repository_deploys(site: World) -> None:
+    site.edit("nodes/delphi.yaml", ["address"], "10.7.0.99")
+    site.commit_push()
+    deployed = json.loads(on_node(site, "delphi", "deploy", "--format=json"))
+    assert deployed["pushed"] and deployed["commit"] == git(site.mesh, "rev-parse", "HEAD")
+    assert not site.refs(MOVED_REF) and site.pull("delphi", int(time.time())).seq == deployed["deploy"]
+
+
 def declare_forge(site: World, mock: MockForge) -> None:
     site.edit("mesh.yaml", ["forge"], {"kind": "github", "url": f"{mock.url}/acme/mesh"})
     site.commit_push()
@@ -62,26 +100,88 @@ def declare_forge(site: World, mock: MockForge) -> None:
     ids=["github", "gitlab"],
 )
 def test_running_mesh_moves(site: World, mock: MockForge, keys: str) -> None:
-    def on_node(command: str) -> str:
-        done = gitmesh(command, "--root", site.root("delphi"))
-        assert done.exit_code == 0, (done.output, done.exception)
-        return done.output
-
-    for name in ("athens/gitea", "sparta/postgres", "delphi/caddy"):
-        (site.mesh / f"assignments/{name}.yaml").unlink()
-    site.enrol("delphi")
-    site.commit_push()
-    on_node("deploy")
+    start(site, "delphi")
     set_up(site, 75, f"{mock.url}/acme/mesh")
-    on_node("deploy")
-    (denied := site.folder / "forge/denied").touch()
-    assert "publickey" not in on_node("pull")
+    deploy_to(site)
+    denied = deny(site, site.root("delphi"))
+    assert "publickey" not in on_node(site, "delphi", "pull")
     denied.unlink()
     assert "publickey" in validated_json("forge-setup", set_up(site, 75))["waiting"]["delphi"]
-    on_node("pull")
+    on_node(site, "delphi", "pull")
+    set_up(site, 75)
+    on_node(site, "delphi", "pull")
     assert site.installed("delphi").origin == "git@127.0.0.1:acme/mesh.git"
     assert validated_json("forge-setup", set_up(site, 0))["changes"] == []
     assert [len(mock.objects[keys.format(each)]) for each in ("mesh", "mesh-mailbox")] == [2, 2]
+
+    # GitHub deletes the keys together with the token that registered them.
+    registered = [mock.objects[keys.format(each)] for each in ("mesh", "mesh-mailbox")]
+    for each in registered:
+        each.clear()
+    repaired = validated_json("forge-setup", set_up(site, 0))
+    assert list(map(len, registered)) == [2, 2]
+    assert any("token" in each for each in repaired["next"]) is isinstance(mock, MockGitHub)
+
+
+def test_disabled_deploy_keys_leave_the_mesh_unchanged(site: World, mock: MockGitHub) -> None:
+    start(site, "delphi")
+    before, mock.allows_deploy_keys = site.refs(), False
+    assert "/organizations/acme/settings/deploy_keys" in set_up(site, 1, f"{mock.url}/acme/mesh").stdout
+    assert site.refs() == before
+    mock.allows_deploy_keys = True
+    set_up(site, 75, f"{mock.url}/acme/mesh")
+    assert not mock.objects["/repos/acme/mesh/keys"]
+
+
+@pytest.mark.parametrize("node", ["delphi", "athens"])
+def test_node_without_access_prevents_the_freeze(site: World, mock: MockForge, node: str) -> None:
+    start(site, "delphi", "athens")
+    set_up(site, 75, f"{mock.url}/acme/mesh")
+    deny(site, site.root(node))
+    deploy_to(site, "delphi", "athens")
+    result = validated_json("forge-setup", set_up(site, 75))
+    assert not site.refs(MOVED_REF) and result["waiting"].keys() == {node}
+    assert_old_repository_deploys(site)
+
+    cancel = result["next"][-1].partition(": ")[2]
+    subprocess.run(["sh", "-c", cancel], cwd=site.mesh, check=True)
+    deploy_to(site)
+    assert site.pull(node, int(time.time())).remotes is None
+
+
+def test_rejected_history_prevents_the_freeze(site: World, mock: MockForge) -> None:
+    start(site, "delphi")
+    set_up(site, 75, f"{mock.url}/acme/mesh")
+    deploy_to(site, "delphi")
+    forge = site.folder / "forge/acme/mesh.git"
+    git(forge, "config", "receive.hideRefs", "refs/heads/deploy")
+    set_up(site, 1)
+    assert_old_repository_deploys(site)
+
+    git(forge, "config", "--unset", "receive.hideRefs")
+    set_up(site, 75)
+    assert git(forge, "rev-parse", "main", "deploy") == git(site.bare, "rev-parse", "main", "deploy")
+    on_node(site, "delphi", "pull")
+    set_up(site, 0)
+
+
+def test_older_node_proves_its_access_by_reading_origin(
+    site: World, mock: MockForge, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """0.3.0 does not write to the new mailbox while the new origin has no deployment."""
+    monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.3.0")
+    monkeypatch.setattr("gitmesh.host.pull.follow_remotes.send", lambda *_, **__: None)
+    site.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    start(site, "delphi")
+    set_up(site, 75, f"{mock.url}/acme/mesh")
+    denied = deny(site, site.root("delphi"))
+    deploy_to(site, "delphi")
+    set_up(site, 75)
+    assert not site.refs(MOVED_REF)
+    denied.unlink()
+    on_node(site, "delphi", "pull")
+    done = set_up(site, 75)
+    assert site.refs(MOVED_REF), done.output
 
 
 def test_another_url_needs_the_move_option(site: World, mock: MockForge) -> None:

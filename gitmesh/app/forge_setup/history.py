@@ -10,15 +10,18 @@ from msgspec import Struct
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.local_git import committed_text, git_output
 from gitmesh.core.model import size_limits
-from gitmesh.repo.git.objects import parents_of, read_files, write_commit
+from gitmesh.repo.git.objects import descends, parents_of, read_files, write_commit
 from gitmesh.repo.git.transport import Access, ResourceLimits, Update, fetch, push, remote_refs
 from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF
 
 MAIN = "refs/heads/main"
+_BRANCHES_AND_TAGS = ("refs/heads/*", "refs/tags/*")
 _MAIL = tuple(
     f"refs/gitmesh/{each}"
     for each in ("answers", "backup", "confirms", "enrol", "report", "reveal", "sealed")
 )
+_ACCESS_TESTS = "refs/gitmesh/enrol/"
+"""A node pushes its ref here once it has read the new origin (`host.pull.follow_remotes`)."""
 _LIMITS = ResourceLimits(seconds=1800)
 
 
@@ -52,11 +55,31 @@ class History(Struct, frozen=True):
         return True
 
     def check_mailbox(self, url: str) -> None:
-        """Raise `RefusedError` unless `url` is empty."""
-        if self.refs(url):
+        """Raise `RefusedError` unless `url` is empty, apart from the nodes' access tests."""
+        if any(not ref.startswith(_ACCESS_TESTS) for ref in self.refs(url)):
             raise RefusedError(
                 f"{url} is not empty, so it cannot be the mailbox\nchoose another with --mailbox"
             )
+
+    def has_deployment(self, url: str) -> bool:
+        return FRESH_REF in self.refs(url)
+
+    def nodes_with_access(self, mailbox: str) -> set[str]:
+        """Return the nodes that have read the new origin and written to the new `mailbox`."""
+        refs = remote_refs(mailbox, [f"{_ACCESS_TESTS}*"], access=self.access)
+        return {ref.removeprefix(_ACCESS_TESTS) for ref in refs}
+
+    def copy_branches(self, source: str, target: str) -> None:
+        """Copy or fast-forward the branches and tags. Nodes do not read these, so none of them switches."""
+        refs = self._fetch(source, *_BRANCHES_AND_TAGS)
+        self._create(target, {MAIN: refs[MAIN]})  # the first branch becomes the default branch
+        copied = self._fetch(target, *_BRANCHES_AND_TAGS)
+        updates = []
+        for ref, commit in sorted(refs.items()):
+            is_current = ref in copied and descends(self.cache, copied[ref], commit)
+            if not is_current:
+                updates.append(Update(ref, commit))
+        push(self.cache, target, updates, limits=_LIMITS, access=self.access)
 
     def freeze(self, url: str, new_origin: str, now: int) -> None:
         """Mark the repository as moved, so that no controller publishes there again.
@@ -73,11 +96,11 @@ class History(Struct, frozen=True):
 
     def copy_origin(self, source: str, target: str) -> None:
         """Copy the branches, tags and deployment of a frozen repository."""
-        refs = self._fetch(source, "refs/heads/*", "refs/tags/*", "refs/gitmesh/*")
+        self.copy_branches(source, target)
+        refs = self._fetch(source, "refs/gitmesh/*")
         marker = refs.pop(MOVED_REF)
         if WHOLE_REF in refs:
             (refs[WHOLE_REF],) = parents_of(self.cache, marker)
-        self._create(target, {MAIN: refs[MAIN]})  # the first branch becomes the default branch
         self._create(target, {ref: at for ref, at in refs.items() if not ref.startswith((*_MAIL, FRESH_REF))})
         if FRESH_REF in refs:  # last, because it marks the copy as complete
             self._create(target, {FRESH_REF: refs[FRESH_REF]})

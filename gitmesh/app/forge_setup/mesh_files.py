@@ -69,6 +69,13 @@ def push_or_propose(clone: OperatorClone) -> PushedBranch | None:
     raise CommandError(f"the push to origin failed:\n{format_git_output(done)}")
 
 
+def cancel_hint(clone: OperatorClone) -> str:
+    """Return how to undo the setup commit, which is enough until the old repository is frozen."""
+    commit = clone.git("log", "-1", "--format=%h", "-G^origin:", "--", "mesh.yaml")
+    undo = f"git revert --no-edit {commit} && git push origin main"
+    return f"the old repository still deploys; to cancel the move: {undo}"
+
+
 def _polling_controller(checkout: Checkout) -> Iterator[tuple[str, bytes]]:
     """Yield the controller's module with a job that polls, since a forge has no hook. Keep custom values."""
     blob = checkout.files.get(_CONTROLLER, b"")

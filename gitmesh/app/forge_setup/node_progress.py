@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 from msgspec import Struct
@@ -15,6 +15,10 @@ from gitmesh.app.nodes.deploy_keys import NeededKeys, needed_keys
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.origin import open_origin
+from gitmesh.core.model.format_versions import V0_4, can_read
+from gitmesh.core.model.frozen_text import is_deployment_missing
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.core.model.mesh import Node
 from gitmesh.deploy.reports import fetch_verified_reports
 from gitmesh.repo.git.transport import RemoteError, without_credentials
 from gitmesh.trust.documents import Report
@@ -31,17 +35,29 @@ class NodeProgress(Struct, frozen=True):
     is_deployed: bool = False
     is_announced: bool = True
     """Whether the deployment, if there is one, declares the new remotes."""
+    online: frozenset[str] = frozenset()
+    """The nodes that are reporting and not paused."""
+    with_access: frozenset[str] = frozenset()
+    """The nodes that have shown that they can use the new remotes."""
 
     def blockers(self, controller: str, *, is_moving: bool) -> dict[str, str]:
         """Return what must happen before origin can be frozen or protected."""
         has_keys = all(key for (node, _), key in self.keys.items() if node == controller)
         if not self.is_announced and (is_moving or not has_keys):
             return {"main": "a deployment of the new URLs, which may need approval; see `gitmesh status`"}
-        return {} if has_keys or not self.is_deployed else {controller: self.pending[controller]}
+        if not self.is_deployed:
+            return {}
+        awaited = set() if has_keys else {controller}
+        if is_moving:
+            awaited |= {controller, *self.online} - self.with_access
+        return {name: reason for name, reason in self.pending.items() if name in awaited}
 
 
-def fetch_progress(checkout: Checkout, old: str | None) -> NodeProgress:
-    """Return the nodes' progress towards the remotes of `checkout`. `old` is the origin being replaced."""
+def fetch_progress(checkout: Checkout, old: str | None, tested: Collection[str] = ()) -> NodeProgress:
+    """Return the nodes' progress towards the remotes of `checkout`.
+
+    `old` is the origin being replaced, and the `tested` nodes have passed their access test.
+    """
     resolution, mesh = checkout.resolve()[0], checkout.mesh
     origin = checkout.deployed_commit() and open_origin(checkout.folder, None, None, int(time.time()), False)
     if not origin:
@@ -71,11 +87,16 @@ def fetch_progress(checkout: Checkout, old: str | None) -> NodeProgress:
         if each.epoch == epochs[each.node]
     }
     keys, pending = needed_keys(resolution, reports), {}
+    with_access = set(tested)
     for name in sorted(name for name in epochs if mesh.nodes[name].state != "revoked"):
         remotes = reports[name].remotes if name in reports else None
         has_keys = all(key for (node, _), key in keys.items() if node == name)
         if remotes is None or remotes.origin != without_credentials(mesh.origin) or not has_keys:
             pending[name] = "its next pull"
+        elif remotes.problem and is_deployment_missing(remotes.problem):
+            pending[name] = "its next pull"
+            if not can_read(reports[name].client, V0_4):  # it has read origin, and cannot test more yet
+                with_access.add(name)
         elif remotes.problem:
             pending[name] = f"its next pull; the last attempt failed: {remotes.problem}"
     is_announced = (deployed.origin, deployed.mailbox, deployed.forge) == (
@@ -83,7 +104,20 @@ def fetch_progress(checkout: Checkout, old: str | None) -> NodeProgress:
         mesh.mailbox,
         mesh.forge,
     )
-    return NodeProgress(keys, pending, is_deployed=True, is_announced=is_announced)
+    online = frozenset(name for name in reports if _is_online(mesh.nodes[name], reports[name], origin.now))
+    return NodeProgress(
+        keys,
+        pending,
+        is_deployed=True,
+        is_announced=is_announced,
+        online=online,
+        with_access=frozenset(with_access),
+    )
+
+
+def _is_online(node: Node, report: Report, now: int) -> bool:
+    is_active = node.pause.ends <= now if node.pause else node.state == "active"
+    return is_active and now - report.issued < SILENT_AFTER_SECONDS
 
 
 def first_steps(checkout: Checkout, controller: str) -> Iterator[str]:

@@ -14,9 +14,20 @@ from msgspec import Struct, field
 from gitmesh.app.ci.files import CiFiles, ci_files
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.forge_setup.history import History
-from gitmesh.app.forge_setup.mesh_files import COMMIT_TITLE, commit_changes, push_or_propose, setup_changes
+from gitmesh.app.forge_setup.mesh_files import (
+    COMMIT_TITLE,
+    cancel_hint,
+    commit_changes,
+    push_or_propose,
+    setup_changes,
+)
 from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
-from gitmesh.app.forge_setup.ssh_access import is_same_repository, plan_user_key, read_public_key
+from gitmesh.app.forge_setup.ssh_access import (
+    check_deploy_keys,
+    is_same_repository,
+    plan_user_key,
+    read_public_key,
+)
 from gitmesh.app.nodes.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
 from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -29,8 +40,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.forge.base import Forge, ForgeChange, MissingProtection
 from gitmesh.forge.connect import detect_kind, normalise_url, open_forge
 from gitmesh.forge.settings import plan_access, plan_protection, plan_repositories
-from gitmesh.repo.git.transport import Access, RemoteError, without_credentials
-from gitmesh.trust.documents import FRESH_REF
+from gitmesh.repo.git.transport import Access, RemoteError, RepoError, without_credentials
 
 _POLL_SECONDS = 5
 _CI_CONTROLLERS = (".github/workflows/deploy.yml", ".gitlab/deploy.yml")
@@ -86,6 +96,8 @@ def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable
             result=SetupResult(url),
         )
         setup.run()
+        if origin.key_notice and any(each.setting == "key" for each in setup.result.changes):
+            setup.result.notes.insert(0, origin.key_notice)
         return setup.result
 
 
@@ -126,6 +138,8 @@ class _Setup(Struct):
         changes = {} if moved_to else setup_changes(before, self.origin, origin, mailbox, ci)
         after = before.with_files({path: changes[path] for path in changes.keys() & before.files.keys()})
         self._apply(plan_access(self.origin, self.mailbox))
+        if "mesh.yaml" in changes and not self.options.dry_run:
+            check_deploy_keys(self.origin)
         if changes:
             if source and before.mesh.mailbox != mailbox and not self.options.dry_run:
                 is_shared = before.mesh.mailbox in ("", before.mesh.origin)
@@ -140,21 +154,20 @@ class _Setup(Struct):
             if "mesh.yaml" in changes:
                 return
 
-        progress = partial(fetch_progress, after, old)
         is_waiting = controller and self.options.wait_seconds and not self.options.dry_run
         with closing(Waker(after)) as waker:
             wake = partial(waker.wake, controller) if is_waiting and before.deployed_commit() else None
-            # Until the controller has its own keys, freezing or protecting origin would stop all deploys.
-            *_, ready = self._poll(
-                progress, lambda each: each.blockers(controller, is_moving=bool(old)), wake
-            )
-            blockers = {} if moved_to else ready.blockers(controller, is_moving=bool(old))
-            if blockers and not self.options.dry_run:
-                self.result.waiting |= blockers
-                return
+            if moved_to or self.options.dry_run:
+                ready = fetch_progress(after, old)
+                self._update_keys(after, ready.keys, is_moving=bool(old))
+            else:
+                ready = self._await_access(after, old, controller, wake)
+                if blockers := ready.blockers(controller, is_moving=bool(old)):
+                    self.result.waiting |= blockers
+                    self.result.notes += [cancel_hint(self.clone)] if old else []
+                    return
             if old:
                 self._move(old, origin, mailbox, is_frozen=bool(moved_to))
-            self._update_keys(after, ready.keys)
             keys_only = bool(controller) and not any((folder / each).exists() for each in _CI_CONTROLLERS)
             self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
             self._await_nodes(after, ready, controller, wake)
@@ -211,9 +224,10 @@ class _Setup(Struct):
                 if forge.awaits_creation:
                     continue
                 if forge is self.origin:
-                    has_mesh = self.history.check_origin(
-                        _url(forge), mesh.id, may_exist=not old or bool(moved_to)
-                    )
+                    url = _url(forge)
+                    is_partial_copy = mesh.origin == url and not self.history.has_deployment(url)
+                    may_exist = not old or bool(moved_to) or is_partial_copy
+                    has_mesh = self.history.check_origin(url, mesh.id, may_exist=may_exist)
                 elif not ((has_mesh or moved_to) and is_same_repository(mesh.mailbox, _url(forge))):
                     self.history.check_mailbox(_url(forge))
         except RemoteError as error:
@@ -229,26 +243,52 @@ class _Setup(Struct):
         )
         self.clone.git("push", "--quiet", "--set-upstream", "origin", "main", failed="cannot push main")
 
+    def _await_access(
+        self, checkout: Checkout, old: str | None, controller: str, wake: Callable[[], None] | None
+    ) -> NodeProgress:
+        """Register keys as nodes report them, until freezing or protecting origin would stop no deploys."""
+
+        def fetch() -> NodeProgress:
+            tested = self.history.nodes_with_access(checkout.mesh.mailbox) if old else ()
+            return fetch_progress(checkout, old, tested)
+
+        registered = None
+        for progress in self._poll(fetch, lambda each: each.blockers(controller, is_moving=bool(old)), wake):
+            if progress.keys != registered:
+                self._update_keys(checkout, progress.keys, is_moving=bool(old))
+            registered = progress.keys
+        return progress
+
     def _move(self, old: str, origin: str, mailbox: str, *, is_frozen: bool) -> None:
+        def freeze() -> None:
+            try:  # a forge may reject the history, for example because of a large file or a push rule
+                self.history.copy_branches(old, origin)
+            except RepoError as error:
+                raise CommandError(f"{error.message}\n{cancel_hint(self.clone)}") from None
+            self.history.freeze(old, origin, int(time.time()))
+
         def copy() -> None:
-            self.history.copy_mailbox(
-                git_output(self.clone.folder, "config", PREVIOUS_MAILBOX) or old, mailbox
-            )
-            self.history.copy_origin(old, origin)
+            old_mailbox = git_output(self.clone.folder, "config", PREVIOUS_MAILBOX) or old
+            try:
+                self.history.copy_mailbox(old_mailbox, mailbox)
+                self.history.copy_origin(old, origin)
+            except RepoError as error:
+                message = f"{error.message}\nnothing is deployed until this command has finished the copy"
+                raise CommandError(message, "gitmesh forge setup") from None
 
         def switch_clone() -> None:
             self.clone.git("remote", "set-url", "origin", origin)
             self.clone.fast_forward()
 
         if not is_frozen:
-            freeze = partial(self.history.freeze, old, origin, int(time.time()))
             self._step("freeze", f"stop deploying from {without_credentials(old)}", freeze)
-        if not is_frozen or FRESH_REF not in self.history.refs(origin):
+        if not is_frozen or not self.history.has_deployment(origin):
             self._step("history", "copy the branches, the deployment and the mailbox", copy)
         self._step("clone", "use it as this clone's origin", switch_clone)
 
-    def _update_keys(self, checkout: Checkout, keys: NeededKeys) -> None:
-        skipped = nodes_under_review(checkout, self.origin)
+    def _update_keys(self, checkout: Checkout, keys: NeededKeys, *, is_moving: bool = False) -> None:
+        # Gitea fails to list the pull requests of an empty repository.
+        skipped = {} if is_moving else nodes_under_review(checkout, self.origin)
         for node, url in skipped.items():
             self.on_progress(f"skipping the keys of {node} until {url} is merged or closed")
         self._apply(plan_deploy_keys(self.origin, self.mailbox, keys, skipped=skipped))

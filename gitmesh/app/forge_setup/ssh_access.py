@@ -1,4 +1,4 @@
-"""The operator's SSH access to a forge, and the forge's host keys."""
+"""SSH access to a forge, and the forge's host keys."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from urllib.parse import SplitResult, urlsplit
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes.access import missing_ssh_errors
-from gitmesh.forge.base import Forge, ForgeChange
+from gitmesh.forge.base import DeployKey, Forge, ForgeChange
+from gitmesh.forge.settings import plan_keys
+from gitmesh.trust.keys import SigningKey
+from gitmesh.trust.sshsig import PLAIN, SshKey, raw_key
 
 _KEY_TYPES = ("ssh-", "ecdsa-", "sk-")
 
@@ -39,6 +42,16 @@ def plan_user_key(forge: Forge, key: str) -> Iterator[ForgeChange]:
     if not any(each["key"].startswith(key) for each in forge.api.paginate("/user/keys")):
         add = partial(forge.api.request, "POST", "/user/keys", {"title": f"gitmesh {key[-8:]}", "key": key})
         yield ForgeChange(forge.user(), "user-key", "add your SSH key to this account", add)
+
+
+def check_deploy_keys(forge: Forge) -> None:
+    """Add and remove a key that nobody holds. Raise `ForgeError` if a policy or the token prevents it."""
+    unused = SshKey(PLAIN, raw_key(SigningKey.generate().public_text))
+    key = DeployKey("access test", str(unused), writable=False)
+    for change in plan_keys(forge, [key]):
+        change.apply()
+    for change in plan_keys(forge, [], remove=[key.title]):
+        change.apply()
 
 
 def find_host_keys(url: str) -> list[str]:

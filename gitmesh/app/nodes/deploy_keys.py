@@ -120,6 +120,8 @@ def update_node_keys(folder: Path, name: str, *, revoke: bool = False) -> list[s
             if isinstance(change, ForgeChange):
                 change.apply()
                 done.append(f"{change.repository}: {change.description} (done)")
+        if done and not revoke and origin.key_notice:
+            done.append(origin.key_notice)
     except RepoError as error:
         done += f"the deploy keys of {name} were not updated: {error.message}".splitlines()
         done.append(f"remaining step, once this change is merged: gitmesh forge setup {location.url}")

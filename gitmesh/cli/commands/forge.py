@@ -42,7 +42,7 @@ def forge() -> None:
     type=click.IntRange(0),
     default=6,
     metavar="MINUTES",
-    help="Wait up to MINUTES for the controller, and again for the nodes. Default: 6.",
+    help="Wait up to MINUTES for the nodes to reach the forge, and again for them to switch. Default: 6.",
 )
 @repo_option
 @format_option

@@ -44,6 +44,11 @@ def is_admin_rejected(message: str) -> bool:
     return ADMIN_PASSWORD_REJECTED in message
 
 
+def is_deployment_missing(problem: str) -> bool:
+    """Return whether `remotes.problem` means that the node read the new origin and found no deployment."""
+    return problem.endswith(" (missing)")  # the reason code of a verification error
+
+
 def is_data_lost(message: str) -> bool:
     """Return whether a `provider-refused` condition reports that the consumer's data is missing."""
     return " --fresh " in message

@@ -21,7 +21,7 @@ from gitmesh.host.pull.steps.verify import VerifyResult, open_fetched
 from gitmesh.host.pull.trust_state import follow_roots
 from gitmesh.repo.git.transport import RemoteError, RepoError, remote_refs, without_credentials
 from gitmesh.trust.documents import FRESH_REF, ReportedRemotes
-from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import InvalidKeyError
 
 _FOLLOWED = f"{HOME}/trust/remotes.json"
@@ -46,9 +46,10 @@ def follow_remotes(node: LocalNode, verified: VerifyResult) -> tuple[LocalNode, 
             node = _switch(node, wanted)
             verified.notes.new.append(f"now uses {origin}")
     except (RepoError, VerificationError, InvalidKeyError) as error:
-        # A forge denies access until setup has read the node's keys from this report and registered them.
-        is_expected = keys and verified.newest and isinstance(error, RemoteError)
-        reason = "waiting for access; if this persists, run `gitmesh forge setup`" if is_expected else error
+        # Setup must first register the keys in this report, and then copy the deployment.
+        is_missing = isinstance(error, VerificationError) and error.why is VerificationReason.MISSING
+        is_expected = keys and verified.newest and (is_missing or isinstance(error, RemoteError))
+        reason = "waiting for setup; if this persists, run `gitmesh forge setup`" if is_expected else error
         verified.notes.remarks.append(f"has not switched to {origin}: {reason}")
         return node, ReportedRemotes(origin, keys, str(error))
     node.root.update(_FOLLOWED, json.dumps(codec.encode(wanted), sort_keys=True).encode(), 0o600)
@@ -68,14 +69,15 @@ def _try_remotes(node: LocalNode, wanted: RemotesSpec, bundle: OpenedBundle) -> 
     write_ssh_config(trial.root, wanted.keys, TRIAL_SUFFIX)
     try:
         files = fetch_documents(node.cache, trial, bundle.files).files
-        trusted = follow_roots(node.root, files, trial.root_sha256, Notes())
-        open_fetched(node, files, trusted, bundle.files)
         if KeyRole.CONTROLLER in wanted.keys or (not wanted.keys and node.root.exists(CONTROLLER_KEY)):
             for url in (trial.origin, trial.mailbox):
                 remote_refs(url, [FRESH_REF], access=trial.controller_access())
         # Of the refs that a node may write, only this one is not read by other nodes or by status.
         test = {mailbox_ref("enrol", node.name): {"reached": b""}}
         send(node.cache, trial.mailbox, test, node=node.name, now=node.now, access=trial.access())
+        # Verify last: `gitmesh forge setup` copies the deployment only after that push has proved access.
+        trusted = follow_roots(node.root, files, trial.root_sha256, Notes())
+        open_fetched(node, files, trusted, bundle.files)
     finally:
         for path in SSH_FILES.values():
             node.root.remove(path + TRIAL_SUFFIX)

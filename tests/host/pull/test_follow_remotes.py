@@ -34,7 +34,7 @@ def test_node_stays_until_origin_is_current_and_the_mailbox_is_writable(world: W
     origin, mailbox = announce_move(world)
 
     def stays() -> bool:
-        reported = world.pull("athens").remotes
+        reported = world.pull("athens", world.pass_time(60)).remotes
         return bool(reported and reported.problem) and world.installed("athens").origin == world.origin
 
     assert stays()  # the copy lacks the latest deploy
