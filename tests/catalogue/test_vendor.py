@@ -20,6 +20,7 @@ from gitmesh.repo.load.catalogues import digest, group_vendored_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
 from tests.cli.commands.test_edit_terminal import run_on_terminal
+from tests.cli.commands.test_init import BARE, init
 from tests.cli.small_mesh import commit, git, write_mesh
 from tests.real import PROJECT
 
@@ -304,3 +305,11 @@ def test_failure_is_reported_as_json(mesh: Path, tmp_path: Path) -> None:
     output = json.loads(vendor(mesh, tmp_path / "nowhere", "--format", "json", code=1).stdout)
     REFUSED.validate(output)
     assert output["result"] == "failed"
+
+
+def test_catalogue_replaces_an_unused_starter_module(tmp_path: Path) -> None:
+    mesh = tmp_path / "new"
+    init(mesh, BARE)
+    commit(shop := write_mesh(tmp_path / "shop", {"modules/gitea/module.yaml": "module: gitea\n"}))
+    vendor(mesh, shop)
+    assert not refused(mesh) and not (mesh / "modules/gitea/module.yaml").exists()

@@ -56,7 +56,7 @@ def plan_adoption(checkout: Checkout, node: str, source: Path | None, pairs: Ite
     inspected = [each for each in inspected if each not in one_offs]
     running = [each for each in inspected if each.runs]
     require_readable_imports(checkout, running)
-    # `gitmesh start` leaves these modules out, but their containers must still be recognised.
+    # A mesh started by 0.3.0 lacks these modules, but their containers must still be recognised.
     bundled = {
         name: shipped_files(checkout, name)
         for name in STARTER_APPLICATIONS

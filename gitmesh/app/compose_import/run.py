@@ -21,6 +21,7 @@ from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import gitignore_warnings
 from gitmesh.app.workspace.save_edits import exposed_input_warnings, write_changes
+from gitmesh.app.workspace.shipped import unused_starter_files
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
@@ -59,6 +60,10 @@ def import_compose(
     module = to_module_name(name or project.name)
     if name is not None and name != module:
         raise UsageError(f"`{name}` is not a valid module name", f"gitmesh import compose … --name {module}")
+    before = checkout
+    replaced: dict[str, bytes | None] = dict.fromkeys(unused_starter_files(checkout, module))
+    if replaced:
+        checkout = checkout.with_files(replaced)
     broken = next((each for each in project.problems if each.is_syntax or each.hides_value), None)
     if broken is not None and f"modules/{module}/module.yaml" in checkout.files:
         # A broken file turns its routes off, or its settings into their defaults.
@@ -84,14 +89,15 @@ def import_compose(
     after = checkout.with_files(changes)
     compare_with_assignments(after, module, draft)
     note_conflicts(after, module, draft.ledger)
+    changes = replaced | changes
     needs_confirmation = bool(differences) and not confirmed
     if not dry_run and not needs_confirmation:
-        write_changes(checkout, checkout.differing(changes))
+        write_changes(before, before.differing(changes))
     for ignored in gitignore_warnings(after):
         draft.ledger.ask(ComposeLine(ignored.subject, 1), "", ignored.message, ignored.answers[0].command)
     nodes = [each.node for each in checkout.assignments_of(module)]
     return ImportResult(
-        checkout=checkout,
+        checkout=before,
         changes=changes,
         module=module,
         project=project.name,

@@ -18,7 +18,6 @@ from gitmesh.app.nodes.preflight import (
     is_restored,
 )
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS
 from gitmesh.assets import asset
 from gitmesh.core.model.declaration import AccountSpec
 from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
@@ -176,11 +175,10 @@ def _mesh_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
         init = ["gitmesh", "init", new, "--name", first.name, "--domain", first.domain, "--forge", "bare"]
         init += ["--origin", first.origin, "--approve", "merge", "--node", first.node]
         init += ["--wireguard"] if first.address is None else ["--address", first.address]
-        unused = ["rm", "-r", *(f"{new}/modules/{name}" for name in STARTER_APPLICATIONS)]
         folder = shlex.quote(f"./{first.folder.name}")
         yield ShellStep(
             first.folder.parent,
-            f"rm -rf {shlex.quote(new)}\n{shlex.join(init)}\n{shlex.join(unused)}\n"
+            f"rm -rf {shlex.quote(new)}\n{shlex.join(init)}\n"
             f"test ! -e {folder} || rmdir {folder}\nmv {shlex.quote(new)} {folder}",
             purpose="Create the local mesh repository, which defines the nodes and their services.",
         )

@@ -13,7 +13,8 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_n
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
-from gitmesh.catalogue.bundled import definitions
+from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS, unused_starter_files
+from gitmesh.catalogue.bundled import definitions, module_path
 from gitmesh.catalogue.lint import DEFINITIONS, LintResult
 from gitmesh.catalogue.lint import lint as linted
 from gitmesh.catalogue.retired import retired_uses
@@ -195,6 +196,11 @@ def _diff_vendored(
             changed[FILE] = with_pin(checkout.files.get(FILE, b""), name, pin)
     lines, left = diff(before, fetched.files, name)
     files = [(path, action) for _, path, action in differing]
+    for module in STARTER_APPLICATIONS:
+        if module_path(module) in fetched.files:
+            replaced = unused_starter_files(checkout, module)
+            changed |= dict.fromkeys(replaced)
+            files += changed_paths({path: checkout.files[path] for path in replaced}, {})
     commit = old_pin.commit if old_pin else None
     return changed, VendorResult(
         name=name,

@@ -40,6 +40,7 @@ def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Ref
         resolution = resolve(checkout.mesh, checkout.record, _undisputed_mesh(checkout, earlier))
         refusals = sort_refusals([*checkout.refused, *resolution.refusals])
     answered = (_with_default_name_fix(_with_plain_mv(each, checkout), checkout) for each in refusals)
+    answered = (_with_bundled_fix(each, checkout) for each in answered)
     return tuple(
         _with_rebase_fix(_with_restore_fix(each, checkout.files, earlier), checkout) for each in answered
     )
@@ -82,6 +83,22 @@ def _with_default_name_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
         return refusal
     usual = Fix("use the default name", f"gitmesh set {id_} {key} {name}")
     return replace(refusal, answers=(usual, *refusal.answers))
+
+
+def _with_bundled_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
+    """Add the command that copies an unknown module, if gitmesh bundles it."""
+    if refusal.code is not Code.MODULE_UNKNOWN or not refusal.missing:
+        return refusal
+    from gitmesh.app.workspace.shipped import shipped_modules  # lazy: a valid mesh does not need it
+
+    name, mesh = Path(refusal.missing[0]).parent.name, checkout.mesh
+    if name not in shipped_modules():
+        return refusal
+    assigned = (each.node for each in mesh.assignments.values() if each.module == name)
+    node = min(assigned, default=min(mesh.nodes) if len(mesh.nodes) == 1 else "NODE")
+    copy = Fix("copy the bundled module into this mesh", f"gitmesh assign {name} {node}")
+    others = (each for each in refusal.answers if not each.is_spelling_guess)
+    return replace(refusal, answers=(copy, *others))
 
 
 def _earlier_trees(checkout: Checkout) -> list[Tree]:

@@ -12,6 +12,7 @@ from gitmesh.catalogue.bundled import (
     definitions,
     files_of,
     module_path,
+    origin_of,
     release_files,
     releases,
     stamped,
@@ -24,6 +25,7 @@ from gitmesh.core.model.format_versions import (
     raise_release_fix,
     release_numbers,
 )
+from gitmesh.core.model.ids import module_of
 
 if TYPE_CHECKING:
     from gitmesh.app.workspace.checkout import Checkout
@@ -74,6 +76,22 @@ def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
     return stamped(files_of(files, main), release) | missing_contracts(
         checkout, contracts_of(files, main), release
     )
+
+
+def unused_starter_files(checkout: Checkout, name: str) -> list[str]:
+    """Return the paths of an application that `init` copied, unless it was edited or used since.
+
+    The operator never asked for such a copy, so an import or a catalogue may take its name.
+    """
+    main, record = module_path(name), checkout.record
+    release = origin_of(checkout.files, main) if name in STARTER_APPLICATIONS else None
+    if release is None or release not in releases() or f"values/{name}.yaml" in checkout.files:
+        return []
+    with_data = (each.assignment for each in record.orphans.values())
+    if name in map(module_of, (*checkout.mesh.assignments, *record.assignments, *with_data)):
+        return []
+    copy = files_of(checkout.files, main)
+    return sorted(copy) if copy == stamped(files_of(release_files(release), main), release) else []
 
 
 def missing_contracts(

@@ -14,6 +14,7 @@ from click.testing import Result
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import release_files, stamped
 from gitmesh.repo.yaml.edit import put
 from tests.cli.commands.test_node_adopt import adopt, modified_inspect_file, written_assignments
 from tests.cli.mesh_setup import gitmesh
@@ -253,6 +254,20 @@ def test_handwritten_module_is_not_overwritten(mesh: Path, forge: Path) -> None:
     assert done.exit_code == 2
     assert "no record of an import" in str(done.exception) + done.output
     assert (mesh / "modules/gitea/module.yaml").read_bytes() == before
+
+
+@pytest.mark.parametrize(
+    "touched", ["README.md", "modules/umami/module.yaml", "assignments/athens/umami.yaml"]
+)
+def test_only_an_untouched_starter_module_is_replaced(mesh: Path, forge: Path, touched: str) -> None:
+    for assignment in mesh.glob("assignments/*/umami.yaml"):
+        assignment.unlink()
+    main = "modules/umami/module.yaml"
+    (mesh / main).write_bytes(stamped(release_files())[main])
+    with (mesh / touched).open("a") as file:
+        file.write("# mine\n")
+    done = import_compose(mesh, forge, "--name", "umami")
+    assert done.exit_code == (0 if touched == "README.md" else 2), done.output
 
 
 def test_a_data_folder_of_a_few_texts_is_not_taken_for_configuration(mesh: Path, forge: Path) -> None:

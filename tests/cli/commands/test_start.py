@@ -274,3 +274,13 @@ def test_wheel_is_complete_and_can_rebuild_itself(tmp_path: Path) -> None:
         [sys.executable, "-c", again], cwd=tmp_path, capture_output=True, text=True
     ).stdout
     assert output == f"{tmp_path}/gitmesh/app/nodes/own_wheel.py {len(names)}\n"
+
+
+def test_new_mesh_keeps_the_starter_applications(laptop: Laptop) -> None:
+    commands = [line.partition("$ ")[2] for line in laptop.start("--dry-run").output.splitlines()]
+    first = next(at for at, each in enumerate(commands) if each.startswith("gitmesh init "))
+    last = next(at for at, each in enumerate(commands) if each.startswith("mv .example"))
+    assert gitmesh(*shlex.split(commands[first])[1:]).exit_code == 0
+    subprocess.run(["sh", "-ec", "\n".join(commands[first + 1 : last + 1])], check=True)
+    modules = {each.name for each in Path("example/modules").iterdir()}
+    assert {"gitea", "miniflux", "umami", "vaultwarden"} <= modules
