@@ -48,7 +48,7 @@ class SecretHistory(Struct):
 
     `whole_store` means access to the vault's store and therefore to every handed file. `handed` holds the
     digests of the handed files received, and `opens` the age recipients whose files the party can decrypt.
-    `gap` describes any missing history.
+    `gap` describes any missing history. `last_deploy` is the number of the last deploy that gave each secret.
     """
 
     received: dict[str, ReceivedSecret] = field(default_factory=dict)
@@ -56,6 +56,7 @@ class SecretHistory(Struct):
     gap: str = ""
     handed: set[str] = field(default_factory=set)
     opens: set[str] = field(default_factory=set)
+    last_deploy: dict[str, int] = field(default_factory=dict)
 
     def add_secret(self, known_as: str, id_: str, entry: Json) -> None:
         """Record that the secret in a slice `entry` was received, keeping the highest generation."""
@@ -203,6 +204,21 @@ class DeployHistory:
                 break
         return found
 
+    def find_later_requests(self, party: SecretHistory) -> dict[str, int]:
+        """Return when each secret's last rotation was requested, if that was after `party` received it.
+
+        The keys are stable ids. Requests count even if they were deleted again.
+        """
+        times = {}
+        wanted = {known: each.generation + 1 for known, each in party.received.items()}
+        for deploy, (slice_, record) in self._vault_slices():
+            for id_, entry in slice_["secrets"].items():
+                known = _known_as(record, id_)
+                is_later = known in wanted and deploy.seq > party.last_deploy[known]
+                if is_later and entry["generation"] >= wanted[known]:
+                    wanted[known], times[known] = entry["generation"], deploy.issued
+        return times
+
     def _vault_slices(self) -> Iterator[tuple[_PastDeploy, tuple[Json, Json]]]:
         """Yield each deploy that changed the vault's slice, newest first, with that slice and the record."""
         vaults = {each.version: each.roles.vault.node for each in self.roots}
@@ -335,7 +351,9 @@ def _collect_secrets(
     for deployed, (slice_, record) in zip(last, _verified_slices_and_records(last, node), strict=True):
         for id_ in received(deployed.root, slice_):
             of = slice_["secrets"][id_].get("of", id_)
-            found.add_secret(_known_as(record, of), of, slice_["secrets"][id_])
+            known = _known_as(record, of)
+            found.add_secret(known, of, slice_["secrets"][id_])
+            found.last_deploy[known] = max(found.last_deploy.get(known, 0), deployed.seq)
 
 
 def _known_as(record: Json, secret: str) -> str:

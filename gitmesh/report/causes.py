@@ -83,8 +83,8 @@ class Cause(Struct, frozen=True):
 
 
 def subject_node(subject: str) -> str:
-    """Return the node of an assignment ID. A node name is returned unchanged."""
-    return subject.rpartition("@")[2]
+    """Return the node of an assignment ID or a secret ID. A node name is returned unchanged."""
+    return subject.rpartition("@")[2].partition(".")[0]
 
 
 def without_node(text: str, node: str) -> str:
@@ -123,6 +123,7 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
             words = f"{condition.subject}: {condition.message}"
         key = (
             condition.subject.rpartition("@")[0],
+            condition.subject.partition(".")[2],
             condition.reason,
             condition.severity,
             words,

@@ -50,7 +50,8 @@ class IndexSecret(Struct, frozen=True):
     """A secret's current value and rotation phase, with the phase's start time in `since`.
 
     `by` is the provider that accepts the current value; after a re-pin it temporarily differs from the
-    declared provider (D9). `key` is set for the node whose service uses the secret as a key.
+    declared provider (D9). `key` is set for the node whose service uses the secret as a key. `made` is the
+    value's creation time, since format 0.4.0.
     """
 
     slot: Slot
@@ -60,6 +61,7 @@ class IndexSecret(Struct, frozen=True):
     by: AssignmentId | None = None
     since: Time | None = None
     key: KeyOrigin | None = None
+    made: Time | None = None
 
 
 class VaultIndex(Struct, frozen=True):
@@ -91,7 +93,11 @@ def index_parts(files: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def build_index_entry(
-    state: RotationState, by: str | None, since: int | None, key: KeyOrigin | None = None
+    state: RotationState,
+    by: str | None,
+    since: int | None,
+    key: KeyOrigin | None = None,
+    made: int | None = None,
 ) -> IndexSecret:
     """Return the index entry for `state`, listing a pending first value as the current one.
 
@@ -108,6 +114,7 @@ def build_index_entry(
         by=by,
         since=since,
         key=key,
+        made=made,
     )
 
 

@@ -15,6 +15,7 @@ from msgspec import Struct, field
 
 from gitmesh import fsops
 from gitmesh.core.model.codec import encode
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion, provider_versions, reader_version
 from gitmesh.trust.documents import SealedHeader, SecretRole, Slice, sealed_name
@@ -183,10 +184,16 @@ class Sealer(Struct, frozen=True):
                 since = None if state.phase is Phase.CURRENT else state.since
                 own = self.approved_secrets.secrets[secret].assignment.endswith(f"@{node}")
                 key = self.update.contents.keys.get(secret) if own else None
-                index[secret] = build_index_entry(state.rotation_state, state.by, since, key)
+                made = self._creation_time(secret)
+                index[secret] = build_index_entry(state.rotation_state, state.by, since, key, made)
         if files or last.index is not None:
             files |= self._next_index(node, index, last)
         return files
+
+    def _creation_time(self, secret: str) -> int | None:
+        """Return when the current value was created, if the mesh's formats can publish that."""
+        is_readable = can_read(self.approved_secrets.record.formats or FIRST_RELEASE, V0_4)
+        return self.update.contents.current[secret].made_at if is_readable else None
 
     def _versions_for_roles(
         self, secret: str, roles: tuple[SecretRole, ...], state: RotationState, elsewhere: bool

@@ -12,7 +12,7 @@ from gitmesh.core.data.command_guard import guarded_by
 from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code
-from gitmesh.report.causes import Cause, fold_causes
+from gitmesh.report.causes import Cause, fold_causes, subject_node
 from gitmesh.report.notices import problems_in
 from gitmesh.report.overview import Overview, describe_cause, render
 from gitmesh.report.report_summary import read_report, with_neighbour_reports
@@ -326,3 +326,9 @@ def test_service_behind_a_blocking_firewall_is_not_listed_as_healthy() -> None:
     drops = failed("delphi", Reason.FIREWALL_DROPS, f"blocks incoming connections to {EDGE}: ufw")
     healthy = render(build_overview(delphi=[drops])).splitlines()[-1]
     assert VAULT in healthy and EDGE not in healthy
+
+
+def test_only_the_same_secret_is_folded_across_nodes() -> None:
+    secrets = ("gitea@athens.database", "gitea@athens.sso", "gitea@delphi.sso")
+    folded = fold_causes(Cause(failed(each, Reason.CREDENTIAL_EXPOSED)) for each in secrets)
+    assert [list(map(subject_node, each.alike)) for each in folded] == [[], ["delphi"]]

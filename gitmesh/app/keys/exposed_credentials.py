@@ -7,6 +7,7 @@ generation that a node received, and the approval that first requested a later o
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
@@ -28,11 +29,17 @@ def find_exposed_credentials(
     forced = {id_ for id_ in resolution.secrets if mesh.cut_off.get(id_) and mesh.rotations.get(id_)}
     messages = dict.fromkeys(forced, "has a revoked value that works until its provider removes it")
     unrequested = set()
+    later_requests = cache(lambda node: history.find_later_requests(history.of_node(node)))
     for node, secret, received in _received_by_revoked_nodes(history, resolution):
         requested = mesh.rotations.get(secret.id, 0)
         is_next = requested == received + 1 and secret.id not in forced
         message = f"still has the value that the revoked node {node} received"
         fix = f": gitmesh node revoke {node}"
+        # Unassigning a service deletes its requests, but the vault keeps its values.
+        if requested <= received and (issued := later_requests(node).get(known_as(secret.id))):
+            if _is_made_since(secret, issued, indexes):
+                continue
+            message = f"may still have the value that the revoked node {node} received"
         if requested <= received or (is_next and secret.id in mesh.abandon):
             unrequested.add(secret.id)
             messages[secret.id] = message + fix
@@ -63,12 +70,25 @@ def _received_by_revoked_nodes(
                 yield name, secret, found.generation
 
 
+def _newest_index(secret: ResolvedSecret, indexes: Sequence[VaultIndex]) -> VaultIndex | None:
+    holders = (each for each in indexes if secret.id in each.secrets)
+    return max(holders, key=lambda each: each.issued, default=None)
+
+
+def _is_made_since(secret: ResolvedSecret, time: int, indexes: Sequence[VaultIndex]) -> bool:
+    """Return whether the vault gives out no value from before `time`, and awaits the removal of none."""
+    index = _newest_index(secret, indexes)
+    if index is None:
+        return any(each.issued >= time for each in indexes)  # unless the vault has not run since
+    entry = index.secrets[secret.id]
+    return entry.made is not None and entry.made >= time and entry.phase != Phase.RETIRE
+
+
 def _is_replaced(
     secret: ResolvedSecret, request: RotationRequest, resolution: Resolution, indexes: Sequence[VaultIndex]
 ) -> bool:
     """Return whether the vault has completed the requested rotation."""
-    holders = (each for each in indexes if secret.id in each.secrets)
-    index = max(holders, key=lambda each: each.issued, default=None)
+    index = _newest_index(secret, indexes)
     if index is None:
         return secret.applier is None  # no service in the mesh accepts it
     if index.approval_seq < request.approval_seq:

@@ -167,6 +167,23 @@ def test_a_revocation_without_a_rotation_is_an_error(rotated: RotationMesh) -> N
     assert DATABASE in exposed(rotated.world)
 
 
+@pytest.mark.parametrize("is_rotated", [True, False])
+def test_reassigned_service_is_exposed_only_if_it_was_not_rotated(
+    rotated: RotationMesh, is_rotated: bool
+) -> None:
+    world, file = rotated.world, "assignments/delphi/gitea.yaml"
+    deploy(world, REVOKE, MOVE)
+    pull(world, 4 if is_rotated else 0)
+    assignment = (world.mesh / file).read_text()
+    deploy(world, "unassign gitea delphi --yes")  # this deletes the rotation requests
+    pull(world, 2 if is_rotated else 0)
+    world.write(file, assignment)
+    deploy(world)
+    for _ in range(3):
+        assert (MOVED in exposed(world)) is not is_rotated
+        pull(world)
+
+
 def test_a_change_of_provider_still_needs_the_readers_confirmation(rotated: RotationMesh) -> None:
     world = rotated.world
     world.write("assignments/delphi/postgres.yaml", "")
