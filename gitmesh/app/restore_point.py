@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -24,6 +25,9 @@ from gitmesh.core.model.transfer import restore_id
 from gitmesh.report.backups import backups_of
 from gitmesh.report.wording import in_utc
 
+_POINT_ID = re.compile(r"[0-9a-f]{4,}")
+_COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
+
 
 class PointRestore(Struct, frozen=True):
     """The restore of an assignment's `parts`. `images` lists the files in which images are reset."""
@@ -42,6 +46,8 @@ def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
         if len(named) > 1:
             raise UsageError(f"several restore points start with `{at}`", f"gitmesh backup list {name}")
         return named[0]
+    if _POINT_ID.fullmatch(at) and not _COMPACT_DATE.fullmatch(at):
+        raise UsageError(f"{name} has no restore point with the ID `{at}`", f"gitmesh backup list {name}")
     text = at.removesuffix("UTC").strip()
     try:
         time = datetime.fromisoformat(text)

@@ -143,8 +143,10 @@ class Overview(Struct, frozen=True):
 
     @property
     def wrong(self) -> bool:
-        """Return whether any cause is failed or overdue, and so needs an operator."""
-        return bool(self._causes_with(Severity.FAILED, Severity.OVERDUE))
+        """Return whether any cause is failed or overdue, or the loss of a node has taken services down."""
+        # A lost node stays a wait at first, so that a reboot sends no alert. Its outage is already real.
+        lost = [each for each in self.causes if each.condition.reason is Reason.NODE_SILENT]
+        return bool(replace(self, causes=lost).down or self._causes_with(Severity.FAILED, Severity.OVERDUE))
 
     @property
     def under_way(self) -> bool:

@@ -13,7 +13,7 @@ from gitmesh.report.backups import aligned, backups_of, format_ago
 from gitmesh.report.overview import Overview
 from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import ServiceFacts
-from gitmesh.report.status import APPLIED, FAILED, PAUSED, STATES, WAITING
+from gitmesh.report.status import APPLIED, FAILED, PAUSED, STARTING, STATES, WAITING
 
 HEALTHY = "healthy"
 DOWN = "down"
@@ -45,12 +45,13 @@ def services_of(overview: Overview) -> list[Service]:
             facts = status.services.get(id_, ServiceFacts())
             images = facts.selected_images()
             points = backups[id_].points if id_ in backups else ()
+            is_refined = state == APPLIED or (state in (STARTING, WAITING) and impaired.get(id_) == DOWN)
             found.append(
                 Service(
                     id=id_,
                     module=module_of(id_),
                     node=node.node,
-                    state=impaired.get(id_, HEALTHY) if state == APPLIED else state,
+                    state=impaired.get(id_, HEALTHY) if is_refined else state,
                     urls=facts.urls,
                     images=images,
                     version=", ".join(dict.fromkeys(map(tag_of, images.values()))),

@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
-from tests.report.test_causes import APPS, DATABASE, build_overview, failed, unreachable_conditions
+from gitmesh.report.notices import problems_in
+from gitmesh.report.overview import Overview
+from gitmesh.report.services import DOWN, services_of
+from gitmesh.report.status import APPLIED, STARTING, WAITING
+from tests.report.test_causes import APPS, DATABASE, NOW, build_overview, failed, unreachable_conditions
 
 pytestmark = pytest.mark.rule("G10")
 STOPPED = Condition(DATABASE, Reason.ASSIGNMENT_PAUSED, "is stopped", Severity.PAUSED)
@@ -28,3 +33,18 @@ def test_a_wait_is_not_an_outage_and_does_not_hide_a_pause() -> None:
     overview = build_overview(sparta=[STOPPED], athens=[waiting_condition(APPS[1], "mesh-vault", "key")])
     assert DATABASE in overview.summary and APPS[1] in overview.summary
     assert not overview.down
+
+
+def test_outage_from_a_lost_node_fails_status_before_it_alerts() -> None:
+    lost = Condition(APPS[0], Reason.NODE_UNREACHABLE, UNREACHABLE.message, since=NOW - 5, on=DATABASE)
+    overview = build_overview(athens=[lost, Condition(APPS[0], Reason.STARTING, "is starting")])
+    assert overview.down == list(APPS) and overview.wrong
+    assert not problems_in(overview).causes and overview.under_way
+
+
+@pytest.mark.parametrize("state", [APPLIED, STARTING, WAITING])
+def test_list_agrees_with_the_headline(state: str) -> None:
+    status = build_overview(athens=unreachable_conditions(Reason.NODE_UNREACHABLE)).status
+    athens = replace(status.nodes[0], assignments=dict.fromkeys(APPS, state))
+    overview = Overview.of(replace(status, nodes=[athens, *status.nodes[1:]]))
+    assert [each.id for each in services_of(overview) if each.state == DOWN] == overview.down == list(APPS)

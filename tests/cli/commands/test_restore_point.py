@@ -71,6 +71,12 @@ def test_no_later_point_is_substituted(at: str) -> None:
         select_point(APP, POINTS, at)
 
 
+@pytest.mark.parametrize("at", ["deadbeef", "98765432", "20270131a12"])
+def test_unknown_point_is_named(at: str) -> None:
+    with pytest.raises(UsageError, match=at):
+        select_point(APP, POINTS, at)
+
+
 @pytest.mark.parametrize("point", ["2027-01-31", "5f2c09ab"])
 def test_point_passed_as_a_file_suggests_at(world: World, point: str) -> None:
     assert f"gitmesh restore notes --at {point}" in gitmesh(world, "restore", "notes", point).output
