@@ -45,6 +45,7 @@ from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_ro
 from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
 from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.deploy.rollout import continue_rollout, finished_rollouts, plan_rollout
+from gitmesh.deploy.standby import CI, CI_TRAILER, STANDBY, LeftToCiError, is_deployed_by_ci
 from gitmesh.repo.git.lazy_files import entries_of, filter_files, merge_files
 from gitmesh.repo.git.transport import Access, PushRaceError, RepoError, without_credentials
 from gitmesh.repo.git.tree import changed_files
@@ -115,6 +116,8 @@ class Controller(Struct, frozen=True):
     on_wait: Callable[[str], None] | None = None
     unset: Callable[[], bool] | None = None
     on_progress: Callable[[str], None] = lambda _: None
+    role: str = ""
+    """`CI`, or `STANDBY` for a controller that raises `LeftToCiError` while CI deploys."""
 
     def deploy(self) -> DeployResult:
         """Deploy origin's main while holding the cache lock, rebuilding a damaged cache.
@@ -146,6 +149,8 @@ class Controller(Struct, frozen=True):
         seen = self._remote.fetch_state()
         if MOVED_REF in seen.seen.refs:
             return _moved_result(seen)
+        if self.role == STANDBY and is_deployed_by_ci(self.cache, seen.seen.commit, self.now):
+            raise LeftToCiError("CI published the current deployment")
         if self.restored and (brought := restore_deploy(self._remote, seen)):
             return self._deploy_again(brought)
         remote_state = with_reports(self._remote, seen)
@@ -494,7 +499,7 @@ class Controller(Struct, frozen=True):
             branch,
             refs=refs,
             files=files,
-            message=f"deploy {seq}",
+            message=f"deploy {seq}\n\n{CI_TRAILER}" if self.role == CI else f"deploy {seq}",
             now=self.now,
             access=self.access,
         )

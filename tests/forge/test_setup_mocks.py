@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
+from gitmesh.deploy.standby import CI, ROLE_VARIABLE, STANDBY
 from gitmesh.trust.documents import MOVED_REF
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
@@ -182,6 +183,21 @@ def test_older_node_proves_its_access_by_reading_origin(
     on_node(site, "delphi", "pull")
     done = set_up(site, 75)
     assert site.refs(MOVED_REF), done.output
+
+
+@pytest.mark.parametrize("role", [STANDBY, CI])
+def test_inactive_workflow_does_not_weaken_the_protection(
+    site: World, mock: MockForge, role: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site.write(".github/workflows/deploy.yml", "")
+    site.edit("modules/gitmesh-controller/module.yaml", ["jobs", "deploy", "env", ROLE_VARIABLE], STANDBY)
+    monkeypatch.setenv(ROLE_VARIABLE, role)
+    start(site, "delphi")
+    set_up(site, 75, f"{mock.url}/acme/mesh")
+    deploy_to(site, "delphi")
+    set_up(site, 75)
+    rules = {rule["type"] for each in mock.objects["/repos/acme/mesh/rulesets"] for rule in each["rules"]}
+    assert ("update" in rules) is (role == STANDBY)
 
 
 def test_another_url_needs_the_move_option(site: World, mock: MockForge) -> None:

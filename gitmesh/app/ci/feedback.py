@@ -16,6 +16,7 @@ from gitmesh.app.nodes.mesh_status import collect_node_statuses
 from gitmesh.deploy.publish import fetch_main
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.deploy.run import Controller, DeployResult
+from gitmesh.deploy.standby import LeftToCiError
 from gitmesh.forge.base import Forge
 from gitmesh.forge.gitlab import GitLab
 from gitmesh.repo.git.run import RepoError
@@ -37,6 +38,8 @@ def deploy_with_feedback(controller: Controller, wait_seconds: float) -> DeployR
     """Call `run_deploy` and post its outcome, even if it raises."""
     try:
         result = run_deploy(controller, wait_seconds)
+    except LeftToCiError:
+        raise
     except Exception as error:
         _post_feedback(controller, error)
         raise

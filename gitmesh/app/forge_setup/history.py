@@ -10,6 +10,7 @@ from msgspec import Struct
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.local_git import committed_text, git_output
 from gitmesh.core.model import size_limits
+from gitmesh.deploy.standby import is_deployed_by_ci
 from gitmesh.repo.git.objects import descends, parents_of, read_files, write_commit
 from gitmesh.repo.git.transport import Access, ResourceLimits, Update, fetch, push, remote_refs
 from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF
@@ -63,6 +64,9 @@ class History(Struct, frozen=True):
 
     def has_deployment(self, url: str) -> bool:
         return FRESH_REF in self.refs(url)
+
+    def is_deployed_by_ci(self, url: str, now: int) -> bool:
+        return is_deployed_by_ci(self.cache, self._fetch(url, FRESH_REF).get(FRESH_REF), now)
 
     def nodes_with_access(self, mailbox: str) -> set[str]:
         """Return the nodes that have read the new origin and written to the new `mailbox`."""

@@ -11,6 +11,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.operator_clone import PROTECTED, OperatorClone, format_git_output
 from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
 from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.deploy.standby import ROLE_VARIABLE
 from gitmesh.forge.base import Forge
 from gitmesh.fsops import RootDir
 from gitmesh.repo.git.run import query_git
@@ -74,6 +75,11 @@ def cancel_hint(clone: OperatorClone) -> str:
     commit = clone.git("log", "-1", "--format=%h", "-G^origin:", "--", "mesh.yaml")
     undo = f"git revert --no-edit {commit} && git push origin main"
     return f"the old repository still deploys; to cancel the move: {undo}"
+
+
+def yields_to_ci(checkout: Checkout) -> bool:
+    """Return whether the controller's job is paired with a workflow that is inactive by default."""
+    return ROLE_VARIABLE.encode() in checkout.files.get(_CONTROLLER, b"")
 
 
 def _polling_controller(checkout: Checkout) -> Iterator[tuple[str, bytes]]:

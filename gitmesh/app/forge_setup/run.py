@@ -20,6 +20,7 @@ from gitmesh.app.forge_setup.mesh_files import (
     commit_changes,
     push_or_propose,
     setup_changes,
+    yields_to_ci,
 )
 from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
 from gitmesh.app.forge_setup.ssh_access import (
@@ -168,7 +169,7 @@ class _Setup(Struct):
                     return
             if old:
                 self._move(old, origin, mailbox, is_frozen=bool(moved_to))
-            keys_only = bool(controller) and not any((folder / each).exists() for each in _CI_CONTROLLERS)
+            keys_only = bool(controller) and not self._deploys_from_ci(after, source)
             self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
             self._await_nodes(after, ready, controller, wake)
 
@@ -204,6 +205,14 @@ class _Setup(Struct):
         if warning := self_hosting_warning(resolution, self.origin.url):
             self.on_progress(f"warning: {warning}")
         return checkout, controller
+
+    def _deploys_from_ci(self, checkout: Checkout, source: str | None) -> bool:
+        """Return whether CI must be able to push deployments although a node has a controller."""
+        if not any((checkout.folder / each).exists() for each in _CI_CONTROLLERS):
+            return False
+        if not yields_to_ci(checkout):
+            return True
+        return source is not None and self.history.is_deployed_by_ci(source, int(time.time()))
 
     def _check_repositories(self, checkout: Checkout, old: str | None, ci: CiFiles) -> str | None:
         """Create missing repositories and refuse foreign content. Return where `old` has moved, if it has."""

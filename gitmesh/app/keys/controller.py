@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from gitmesh.app.log import announce_lock_wait, warn
 from gitmesh.app.workspace.origin import operator_access
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
+from gitmesh.deploy.standby import ROLE_VARIABLE, STANDBY, LeftToCiError
 from gitmesh.host.node.installation import (
     CONTROLLER_CACHE,
     CONTROLLER_KEY,
@@ -40,6 +42,9 @@ def load_controller(
 ) -> Controller:
     """Return a controller. The origin, key and cache default to those of the node under `root`."""
     key = key or root / CONTROLLER_KEY
+    role = os.environ.get(ROLE_VARIABLE, "")
+    if role == STANDBY and not key.exists():
+        raise LeftToCiError("this node does not have the controller key")
     try:
         url, access = origin, operator_access(Path(), credentials)
         if url is None:
@@ -68,6 +73,7 @@ def load_controller(
         restored=restored,
         on_wait=announce_lock_wait,
         unset=is_clock_sync_pending,
+        role=role,
     )
 
 

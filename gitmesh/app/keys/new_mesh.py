@@ -12,12 +12,14 @@ from gitmesh import __version__, fsops
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.shipped import STARTER_MODULES
 from gitmesh.assets import asset
-from gitmesh.catalogue.bundled import stamped
+from gitmesh.catalogue.bundled import module_path, stamped
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.model.wireguard import free_address, free_network
 from gitmesh.core.resolve.resolver import resolve
+from gitmesh.deploy.standby import ROLE_VARIABLE, STANDBY
 from gitmesh.repo.load.commit import load
+from gitmesh.repo.yaml.edit import put
 from gitmesh.repo.yaml.render import render
 from gitmesh.trust.people import new_people_files
 
@@ -75,6 +77,9 @@ def mesh_files(options: InitOptions) -> dict[str, bytes]:
     found += [template / name for name in _TEMPLATE_FILES]
     found += [template / ".github/renovate.json"] if options.forge == "github" else []
     files = stamped({each.relative_to(template).as_posix(): each.read_bytes() for each in found})
+    if options.forge == "github" and options.controller == "node":
+        module = module_path("gitmesh-controller")
+        files[module] = put(files[module], ["jobs", "deploy", "env", ROLE_VARIABLE], STANDBY)
     files["README.md"] = _render_readme(options).encode()
     files[f"nodes/{options.node}.yaml"] = _render_node_yaml(options).encode()
     for name in (

@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from gitmesh.deploy.pending import expiry_warning
 from gitmesh.deploy.poll import poll_origin
 from gitmesh.deploy.remote_state import describe_pending_root
 from gitmesh.deploy.run import Controller, DeployResult
+from gitmesh.deploy.standby import LeftToCiError
 from gitmesh.report.safe import safe
 from gitmesh.report.stages import describe_last_stage, stage_lines
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
@@ -88,7 +90,7 @@ def deploy(
     been healthy in one stage for the configured time, the next deploy releases the next stage. To bypass the
     stages in an emergency, list the module under `rollout.skip`.
     """
-    with report_errors_as(form):
+    with report_errors_as(form), _exit_if_left_to_ci():
         controller = load_controller(
             root, origin=origin, key=key, cache=cache, credentials=credentials, restored=restored
         )
@@ -143,6 +145,15 @@ def deploy(
         raise CommandError(message, result.unheard.command)
     if poll:  # only after a success, so that a failed job stays failed until its cause is fixed
         poll.save(controller.cache)
+
+
+@contextmanager
+def _exit_if_left_to_ci() -> Iterator[None]:
+    try:
+        yield
+    except LeftToCiError as reason:
+        warn(f"{reason}, so this job leaves deploying to CI (see docs/how-to/ci.md)")
+        sys.exit(0)
 
 
 def _deploy(controller: Controller, wait_seconds: float) -> DeployResult:

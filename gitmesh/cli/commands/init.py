@@ -90,7 +90,8 @@ def init(
     name = _option_or_prompt(name, "--name", "mesh name", validate=_validate_name)
     domain = _option_or_prompt(domain, "--domain", "domain for public names")
     forge = _option_or_prompt(forge, "--forge", "git host", _FORGES)
-    ci = ci_files(forge, deploy=controller == "ci")
+    # Scripts for 0.2.0 expect GitHub's deploy workflow. It does nothing until it gets the controller key.
+    ci = ci_files(forge, deploy=controller == "ci" or forge == "github")
     origin = _option_or_prompt(origin, "--origin", "URL of the mesh repository")
     mailbox = mailbox or (
         origin if forge == "bare" else f"{origin.rstrip('/').removesuffix('.git')}-mailbox.git"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
@@ -48,7 +49,7 @@ def test_new_mesh_passes_check_and_lint(tmp_path: Path, options: dict[str, str])
     assert gitmesh("catalogue", "lint", folder).exit_code == 0
     assert (folder / ".github/workflows/check.yml").exists() is (options is GITHUB)
     controller = folder / "assignments/delphi/gitmesh-controller.yaml"
-    assert controller.exists() and not [*folder.rglob("deploy.yml")]
+    assert controller.exists() and any(folder.rglob("deploy.yml")) is (options is GITHUB)
     assert "  # store (directory)\n" in controller.with_name("gitmesh-vault.yaml").read_text()
     said = (folder / "mesh.yaml").read_text()
     assert f"\nmailbox: {options.get('--mailbox', options['--origin'])}\n" in said
@@ -222,3 +223,16 @@ def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:
         texts[path] = (PROJECT / path).read_text()
     advice = re.compile(r"[Dd]isable\s+Actions|Actions\s+disabled|CI\s+is\s+disabled")
     assert [name for name, text in texts.items() if not advice.search(text)] == []
+
+
+@pytest.mark.parametrize("file", ["assignments/delphi/redis.yaml", "values/redis.yaml"])
+def test_first_fix_for_a_missing_bundled_module_copies_it(tmp_path: Path, file: str) -> None:
+    init(tmp_path, BARE)
+    shutil.rmtree(tmp_path / "modules/redis")
+    (tmp_path / file).parent.mkdir(exist_ok=True)
+    (tmp_path / file).write_text("{}\n")
+    (refusal,) = json.loads(gitmesh("check", "--format=json", "--repo", tmp_path).stdout)["refusals"]
+    command = refusal["answers"][0]["command"]
+    assert command == "gitmesh assign redis delphi"
+    assert gitmesh(*command.split()[1:], "--repo", tmp_path).exit_code == 0
+    assert gitmesh("check", "--repo", tmp_path).exit_code == 0

@@ -2,6 +2,7 @@
 # it expires. If operators approve changes, start this workflow after the last signature or wait for the daily run.
 # Store the controller key as the secret GITMESH_DEPLOY_KEY in the environment `deploy`. Restrict that environment to
 # the branch main, or anyone who can push a branch can read the key.
+# If a node runs the controller, this workflow is inactive until it has that secret (gitmesh's docs/how-to/ci.md).
 #
 # During a staged rollout, or after a service moves to another provider, the controller reads node reports from the
 # mailbox. Set the secret GITMESH_MAILBOX in the same environment to an SSH key with read access to the mailbox,
@@ -37,17 +38,21 @@ jobs:
     permissions:
       contents: write # to publish the deploy branch and each node's ref
       actions: write # to keep the schedule enabled
+    env:
+      HAS_KEY: ${{ secrets.GITMESH_DEPLOY_KEY != '' }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - name: Install gitmesh
+        if: env.HAS_KEY == 'true'
         run: |
           python3 -m venv "$RUNNER_TEMP/gitmesh"
           "$RUNNER_TEMP/gitmesh/bin/pip" --disable-pip-version-check install --quiet -r .github/requirements.txt
           echo "$RUNNER_TEMP/gitmesh/bin" >> "$GITHUB_PATH"
       - name: Deploy
         env:
+          GITMESH_CONTROLLER: ci # a node's controller yields to these deployments
           KEY: ${{ secrets.GITMESH_DEPLOY_KEY }}
           MAILBOX: ${{ secrets.GITMESH_MAILBOX }}
           GH_TOKEN: ${{ github.token }}
@@ -59,6 +64,10 @@ jobs:
         run: |
           if [ -z "$KEY" ]; then
             [ -e trust/1.root.json ] || { echo '::notice::Nothing to deploy until you run gitmesh genesis.'; exit 0; }
+            if grep -rqE '^([^#]*[^#a-z-])?mesh-controller' assignments; then
+              echo '::notice::This workflow is inactive, because a node runs the controller.'
+              exit 0
+            fi
             echo '::error::Store the controller key as the secret GITMESH_DEPLOY_KEY in the environment "deploy".'
             exit 1
           fi
