@@ -5,26 +5,46 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from gitmesh import __version__
 from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.recover.backups import BackupReader
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.host.adapters.base import RejectedError
+from gitmesh.repo.git.objects import read_files
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
+from gitmesh.vault.mailbox import BACKUP
+from gitmesh.vault.mesh_archive import BUNDLE
+from tests.host.backup.storage_servers import rest_storage
 from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.host.settled_mesh import origin_offline, reboot
 from tests.real import require
-from tests.world import NODES, World
+from tests.world import NODES, World, git
 from tests.years.operated_mesh import OperatedMesh, States
-from tests.years.released import CONFIG, DUMP, KEPT, POSTGRES_ADDRESS, RELEASES, SUPERUSER, load_dump, unpack
+from tests.years.released import (
+    BACKUP_RELEASES,
+    BACKUPS,
+    CONFIG,
+    DUMP,
+    KEPT,
+    POSTGRES_ADDRESS,
+    RELEASES,
+    STORAGE,
+    STORAGE_PORT,
+    SUPERUSER,
+    load_dump,
+    unpack,
+)
 from tests.years.simulated_containers import QUICK, Addresses, Application
 
 pytestmark = pytest.mark.integration
@@ -45,6 +65,10 @@ class ReleasedMesh(OperatedMesh):
         states = dict(super().states())
         assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
         return states
+
+    def expose_to_podman(self, node: str, server: PostgresServer, password: Path) -> None:
+        self._servers.mkdir()
+        (self._servers / node).write_text(f"{server.address} {server.port} {password}\n")
 
     def gitea(self, node: str = "athens") -> Application:
         return Application(self.world.root(node), f"gitea@{node}")
@@ -76,10 +100,15 @@ def release(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def house(release: str, tmp_path: Path) -> Iterator[ReleasedMesh]:
-    """The mesh of a release, with its database running."""
+    with running(unpack(release, tmp_path)) as mesh:
+        yield mesh
+
+
+@contextmanager
+def running(world: World) -> Iterator[ReleasedMesh]:
+    """Run the database of an archived mesh."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
-    world = unpack(release, tmp_path)
     password = world.root("sparta") / SUPERUSER
 
     def server(folder: Path) -> PostgresServer:
@@ -88,9 +117,10 @@ def house(release: str, tmp_path: Path) -> Iterator[ReleasedMesh]:
         return PostgresServer(binaries, folder / "data", password, *where, log=log, settings=QUICK)
 
     with temporary_server(server) as sparta, Addresses({POSTGRES_ADDRESS: sparta}).played() as addresses:
-        load_dump((tmp_path / DUMP).read_text(), Secret(password.read_bytes()))
-        (tmp_path / CONFIG).touch()  # the archive of 0.1.0 lacks it
-        house = ReleasedMesh(world, addresses, tmp_path)
+        load_dump((world.folder / DUMP).read_text(), Secret(password.read_bytes()))
+        (world.folder / CONFIG).touch()  # the archive of 0.1.0 lacks it
+        house = ReleasedMesh(world, addresses, world.folder)
+        house.expose_to_podman("sparta", sparta, password)
         house.fetch()
         yield house
 
@@ -172,3 +202,33 @@ def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> Non
     assert house.gitea().kept() == {KEPT}
     with pytest.raises(RejectedError):
         house.gitea().session("gitea_athens_a", secrets[PASSWORD])
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("release", BACKUP_RELEASES)
+def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path) -> None:
+    world = unpack(release, tmp_path, BACKUPS)
+    with running(world) as house, rest_storage(tmp_path / STORAGE, port=STORAGE_PORT):
+        shutil.rmtree(house.gitea().directory() / "kept")
+        with house.gitea().session() as session:
+            session.run("DROP TABLE kept")
+        house.gitea().keep("after the backup")
+
+        house.run("restore", "gitea", "--yes", "--wait=0")
+        house.settle()
+        house.see_through()
+        assert house.gitea().kept() == {KEPT}
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("release", BACKUP_RELEASES)
+def test_recovery_key_opens_the_mesh_backup_of_a_release(release: str, tmp_path: Path) -> None:
+    world, clone = unpack(release, tmp_path, BACKUPS), tmp_path / "recovered.git"
+    git(world.mesh, "fetch", "-q")
+    with rest_storage(tmp_path / STORAGE) as storage:
+        reader = BackupReader(storage, world.root("delphi") / "etc/gitmesh/recovery.age")
+        reader.fetch_mesh(tmp_path / BUNDLE, "", world.trusted_root().roles.root.keys)
+        git(tmp_path, "clone", "-q", "--mirror", BUNDLE, clone.name)
+        assert git(clone, "rev-parse", "main") == git(world.bare, "rev-parse", "main")
+        secrets = read_files(clone, git(clone, "rev-parse", BACKUP))
+        assert reader.newest_point(secrets, open_mesh(world.mesh).record, "gitea@athens")

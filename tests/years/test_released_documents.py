@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
+from itertools import filterfalse
 from pathlib import Path, PurePath
 
 import pytest
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.record_format import read_datasets, write_datasets
 from gitmesh.core.model import record
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.fsops import RootDir
@@ -23,8 +25,15 @@ from gitmesh.host.node import state
 from gitmesh.host.node.outbox import load_outbox, save_outbox
 from gitmesh.host.pull.trust_state import COUNTERS, load_counters, save_counters
 from gitmesh.trust import canonical, documents, seal
-from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
-from gitmesh.trust.document_bytes import from_payload, read_shard, read_slice, sign_document, unsigned_bytes
+from gitmesh.trust.declaration_bytes import declaration_files, network_blob, read_declaration, read_network
+from gitmesh.trust.document_bytes import (
+    from_payload,
+    read_shard,
+    read_slice,
+    sign_document,
+    slice_files,
+    unsigned_bytes,
+)
 from gitmesh.trust.envelope import DocumentKind, sign
 from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from gitmesh.trust.vault_index import VaultIndex
@@ -59,6 +68,11 @@ def world(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("released"))
 
 
+def is_part(path):
+    """Return whether the file is a part, which is checked together with its index."""
+    return PurePath(path).parent.name in ("declaration", "slice")
+
+
 def read_node_key(world, node, path, kind):
     return read_key(world.root(node) / "etc/gitmesh" / path, kind)
 
@@ -91,7 +105,7 @@ def reencode_envelope(world, blob):
         anew = seal.seal(header, seal.open_sealed(blob, header, key, signer.public), key.public, signer)
     elif envelope["payloadType"] == DocumentKind.CONFIRMS.type:
         key = read_node_key(world, "delphi", "vault/seal", SealingKey)
-        of = read_slice(world.deployed()[f"nodes/{payload['node']}/slice.json"])
+        of = read_slice(world.joined()[f"nodes/{payload['node']}/slice.json"])
         header = {each: payload[each] for each in ("mesh", "issued", "node", "epoch", "seq")}
         opened = seal.open_confirms(blob, of, payload["mesh"], key)
         anew = seal_confirms(opened.confirms, **header, key=signer, vault=key.public)
@@ -103,8 +117,21 @@ def reencode_envelope(world, blob):
     return sign(kind, {**written, "ct": payload["ct"]}, [signer])
 
 
-def assert_round_trip(world, path, blob):
+def assert_node_document_round_trips(world, path, files):
+    """Assert that a declaration or slice, read with its parts, encodes to the same files."""
+    formats = json.loads(world.deployed()["record.json"]).get("formats", FIRST_RELEASE)
+    name = PurePath(path).name
+    folder = path.removesuffix(name)
+    if name == "declaration.json":
+        again = declaration_files(read_declaration(files[path], files, folder), formats)
+    else:
+        again = slice_files(json.loads(unsigned_bytes(read_slice(files[path], files, folder))), formats)
+    assert again == {each: files[folder + each] for each in again}, path
+
+
+def assert_round_trip(world, path, files):
     """Assert that a document encodes to its original bytes. Unknown kinds fail."""
+    blob = files[path]
     value, name = json.loads(blob), PurePath(path).name
     if "sops" in value:
         node, key = PurePath(path).stem, world.root("delphi") / "etc/gitmesh/vault/age"
@@ -112,10 +139,11 @@ def assert_round_trip(world, path, blob):
         blob = json.dumps(sops.decrypt(blob, key)).encode()
     elif "payloadType" in value:
         again = reencode_envelope(world, blob)
-    elif name == "declaration.json":
-        again = declaration_blob(read_declaration(blob))
-    elif name == "slice.json":
-        again = unsigned_bytes(read_slice(blob))
+    elif name in ("declaration.json", "slice.json"):
+        assert_node_document_round_trips(world, path, files)
+        return
+    elif name == "network.json":
+        again = network_blob(read_network(blob))
     elif name == "record.json":
         decoded = record.from_json(value)
         entries = {
@@ -133,9 +161,11 @@ def assert_round_trip(world, path, blob):
 def test_documents_on_origin_round_trip(world):
     refs = [*world.refs("refs/gitmesh"), "refs/heads/deploy"]
     assert len(refs) > 10
+    network = {path: blob for path, blob in world.deployed().items() if path == "network.json"}
     for ref in refs:
-        for path, blob in world.files(ref).items():
-            assert_round_trip(world, f"{ref}/{path}", blob)
+        files = world.files(ref)
+        for path in filterfalse(is_part, files):
+            assert_round_trip(world, path, network | files)
 
 
 @pytest.mark.parametrize(
@@ -150,8 +180,11 @@ def test_documents_on_origin_round_trip(world):
 def test_local_documents_round_trip(world, pattern):
     files = list(world.folder.glob(pattern))
     assert files
-    for file in files:
-        assert_round_trip(world, str(file), file.read_bytes())
+    for file in filterfalse(is_part, files):
+        nearby = {
+            str(each.relative_to(file.parent)): each.read_bytes() for each in file.parent.rglob("*.json")
+        }
+        assert_round_trip(world, file.name, nearby)
 
 
 @pytest.mark.parametrize("pattern", STATE_FILES)

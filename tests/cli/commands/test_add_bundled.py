@@ -10,9 +10,10 @@ from click.shell_completion import ShellComplete
 from gitmesh import __version__
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.catalogue.bundled import release_files
+from gitmesh.catalogue.bundled import release_files, unstamped
 from gitmesh.catalogue.vendor import MAX_DIFF_LINES
 from gitmesh.cli.main import cli
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2
 from gitmesh.trust.secret import Secret
 from tests.catalogue.test_vendor import SCHEMA
 from tests.cli.commands.test_add import add, add_json
@@ -226,7 +227,7 @@ def test_assign_copies_a_module_with_digests_offline(world):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [FIRST_RELEASE, V0_2])
 def test_add_updates_the_contracts_of_a_released_mesh(release, registry, tmp_path):
     world = unpack(release, tmp_path / "released")
     assert __version__ in add_json(world, "blog", *ON_ATHENS, code=3)["error"]["command"]
@@ -254,7 +255,9 @@ def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
     update(world, code=2)
     assert_unchanged(world)
     result = update(world, "--yes")
-    assert result["refusals"] == [] and result["plan"] and "+++ b/contracts/route.yaml" in result["diff"]
+    assert result["refusals"] == [] and result["plan"] and "+++ b/" in str(result["diff"])
+    for path in ("contracts/route.yaml", "modules/gitea/first-start.sh"):
+        assert unstamped((world.mesh / path).read_bytes()) == release_files()[path]
     assert all(each in (world.mesh / caddy).read_text() for each in (image, "0750", "admin.sock"))
     assert update(world)["changes"] == []
 

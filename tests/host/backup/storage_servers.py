@@ -68,9 +68,9 @@ def s3_storage(folder: Path, address: str = ADDRESS) -> Iterator[BackupStorage]:
 
 
 @contextmanager
-def rest_storage(folder: Path, *options: str) -> Iterator[BackupStorage]:
+def rest_storage(folder: Path, *options: str, port: int | None = None) -> Iterator[BackupStorage]:
     folder.mkdir(parents=True, exist_ok=True)
-    port = free_port(ADDRESS)
+    port = port or free_port(ADDRESS)
     login = (f"--addr={ADDRESS}:{port}", f"--user={USER}", f"--pass={PASSWORD}")
     command = ("rclone", "serve", "restic", "--config=", "--cache-objects=false", *login, *options, folder)
     with _serve(command, ADDRESS, port, folder.with_suffix(".log")):

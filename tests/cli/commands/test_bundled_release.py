@@ -1,0 +1,42 @@
+"""Which release's bundled modules a mesh gets, and the warning about their superseded images."""
+
+import shutil
+
+import pytest
+
+from gitmesh import __version__
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.shipped import shipped_files
+from gitmesh.catalogue.bundled import origin_of
+from gitmesh.core.model.format_versions import V0_2, V0_3
+from tests.cli.mesh_setup import gitmesh
+from tests.years.released import unpack
+
+pytestmark = pytest.mark.integration
+
+GITEA = "modules/gitea/module.yaml"
+UPDATE = "gitmesh catalogue update gitea"
+
+
+def assign(world):
+    done = gitmesh("assign", "gitea", "athens", "--repo", world.mesh)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+@pytest.mark.parametrize(("release", "copied"), [(V0_2, V0_2), (V0_3, __version__)])
+def test_mesh_gets_the_newest_module_that_its_release_can_read(release, copied, tmp_path):
+    world = unpack(release, tmp_path)
+    assert origin_of(shipped_files(open_mesh(world.mesh), "gitea"), GITEA) == copied
+
+
+@pytest.mark.parametrize(("release", "has_copy"), [(V0_2, False), (V0_2, True), (V0_3, True)])
+def test_superseded_image_is_reported_until_it_is_replaced(release, has_copy, tmp_path):
+    world = unpack(release, tmp_path)
+    if not has_copy:
+        shutil.rmtree(world.mesh / "modules/gitea")
+    output = assign(world)
+    assert "1.25.3" in output and UPDATE in output
+    own_image = f"docker.io/gitea/gitea:1.25.99-rootless@sha256:{'b' * 64}"
+    world.edit(GITEA, ["containers", "gitea", "image"], own_image)
+    assert UPDATE not in assign(world)
