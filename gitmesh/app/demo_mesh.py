@@ -25,6 +25,16 @@ NODES = {"delphi": CADDY, "sparta": POSTGRES, "athens": GUESTBOOK}
 """The service of each node, in the order of their pulls. delphi also holds the vault."""
 SITE = "guestbook.example.org"
 _MODULES = Path(__file__).with_name("demo_modules")
+_OWNER_SETTINGS = (
+    ("caddy", "containers", "caddy", "files", "/etc/caddy/caddy.json", "owner"),
+    ("caddy", "requires", "data", "owner"),
+    ("gitmesh-vault", "requires", "store", "owner"),
+    ("guestbook", "containers", "guestbook", "files", "/app/guestbook.py", "owner"),
+    ("guestbook", "containers", "guestbook", "user"),
+    ("postgres", "containers", "postgres", "user"),
+    ("postgres", "requires", "data", "owner"),
+)
+"""The module and keys of each setting that decides who owns a file."""
 _FIRST_PORT = 31000
 """The start of the template's range of 1,000 ports."""
 
@@ -70,10 +80,8 @@ class DemoMesh(Struct, frozen=True):
 
         # Only root can give files to another user, so the modules ask for the current one.
         user = f"{os.geteuid()}:{os.getegid()}"
-        for name in ("caddy", "guestbook", "postgres"):
-            self._set_yaml(f"modules/{name}/module.yaml", ["containers", name, "user"], user)
-        for name, directory in (("caddy", "data"), ("gitmesh-vault", "store"), ("postgres", "data")):
-            self._set_yaml(f"modules/{name}/module.yaml", ["requires", directory, "owner"], user)
+        for name, *keys in _OWNER_SETTINGS:
+            self._set_yaml(f"modules/{name}/module.yaml", keys, user)
 
         module = self.clone / "modules/guestbook/module.yaml"
         if self.caddy:

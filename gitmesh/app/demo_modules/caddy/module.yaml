@@ -15,24 +15,26 @@ containers:
     env: {XDG_CONFIG_HOME: /data, XDG_DATA_HOME: /data}
     files:
       # The node adds each route through the admin socket.
-      /etc/caddy/caddy.json: |
-        {
-          "admin": {"listen": "unix/admin.sock"},
-          "apps": {
-            "http": {
-              "https_port": ${https:port},
-              "servers": {
-                "gitmesh": {
-                  "listen": ["${machine:address}:${https:port}"],
-                  "protocols": ["h1", "h2"],
-                  "automatic_https": {"disable_redirects": true}
+      /etc/caddy/caddy.json:
+        owner: '0:0'
+        text: |
+          {
+            "admin": {"listen": "unix/admin.sock"},
+            "apps": {
+              "http": {
+                "https_port": ${https:port},
+                "servers": {
+                  "gitmesh": {
+                    "listen": ["${machine:address}:${https:port}"],
+                    "protocols": ["h1", "h2"],
+                    "automatic_https": {"disable_redirects": true}
+                  }
                 }
-              }
-            },
-            "tls": {"automation": {"policies": [{"issuers": [{"module": "internal"}]}]}},
-            "pki": {"certificate_authorities": {"local": {"install_trust": false}}}
+              },
+              "tls": {"automation": {"policies": [{"issuers": [{"module": "internal"}]}]}},
+              "pki": {"certificate_authorities": {"local": {"install_trust": false}}}
+            }
           }
-        }
     mounts:
       /data: data
     publish: [https]
