@@ -8,6 +8,7 @@ from copy import deepcopy
 from random import Random
 from typing import Any
 
+from gitmesh import __version__
 from gitmesh.core.data.confirmations import apply_confirmations
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
@@ -67,7 +68,9 @@ def initial_mesh(random: Random) -> Documents:
     for path in ("modules/mail/module.yaml", "values/mail.yaml", "handed/relay.yaml"):
         found[path] = case_file("one-handed-value-for-many-nodes", path)
     found["mesh.yaml"] = (
-        base["mesh.yaml"] + b"gitmesh: '0.3.0'\nrollout: {first: canary, then: [big], healthy: 10m}\n"
+        base["mesh.yaml"]
+        + f"gitmesh: '{__version__}'\n".encode()
+        + b"rollout: {first: canary, then: [big], healthy: 10m}\n"
     )
     if random.random() < 0.5:
         found["mesh.yaml"] += b"backup: {url: 'rest:https://backup.example.org/hellas'}\n"

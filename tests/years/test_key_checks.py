@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
+from gitmesh import __version__
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
 from tests.host.data.test_transfers import Site
 from tests.recipe_runner import recipes
@@ -108,7 +109,7 @@ def provoke_key_mismatch(lived: Year, how: str, *, early: bool = False, signed: 
 
 
 def test_automatic_move_does_not_deliver_another_key(lived: Year) -> None:
-    lived.world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    lived.world.edit("mesh.yaml", ["gitmesh"], __version__)
     lived.house.merge("automatic moves")
     try:
         provoke_key_mismatch(lived, "move")

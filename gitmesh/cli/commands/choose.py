@@ -33,7 +33,7 @@ def choose(contract: str, provider: str, label: str | None, repo: Path | None, f
     Write PROVIDER as MODULE@NODE. A pin, or a provider on the consumer's own node, takes precedence. A
     label's choice overrides the mesh-wide choice. Choices are stored in choose.d/.
 
-    With `gitmesh: '0.3.0'` in mesh.yaml, a PostgreSQL or MariaDB database that changes provider is copied
+    With format 0.3.0 or later, a PostgreSQL or MariaDB database that changes provider is copied
     when the commit is deployed. The service is stopped during the copy, and the old database is kept. If
     the contract has choices by label, confirm each move with `gitmesh pin`.
     """

@@ -41,7 +41,7 @@ def pin(
     Write ASSIGNMENT and PROVIDER as module@node. Pass --unset instead of PROVIDER to remove the pin. With
     --also, either all the pins are written or none is.
 
-    With `gitmesh: '0.3.0'` in mesh.yaml, a PostgreSQL or MariaDB database that changes provider is copied
+    With format 0.3.0 or later, a PostgreSQL or MariaDB database that changes provider is copied
     when the commit is deployed. The service is stopped during the copy, and the old database is kept.
     """
     from gitmesh.app.workspace.assignment_edits import pin_provider

@@ -32,7 +32,7 @@ def place(
     Pass a PATH if REQUIREMENT is a directory, or a NUMBER if it is a port.
 
     When the commit is deployed, the node copies a directory's data to the new path and keeps the old copy
-    until you purge it. This needs `gitmesh: '0.3.0'` in mesh.yaml, and excludes git, the vault and the edge.
+    until you purge it. This needs format 0.3.0 or later, and excludes git, the vault and the edge.
     Otherwise the service uses the new path once you have moved the data there.
     """
     with report_errors_as(form):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.core.data.commit_events import RecordUpdate
 from gitmesh.core.data.record_format import read_datasets, write_datasets
 from gitmesh.core.model.ids import node_of
@@ -34,7 +35,7 @@ def orphaned_copies(*groups) -> set[tuple[str, str]]:
     return {copy_key(each.node, each.where) for orphans in groups for each in orphans.values()}
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", __version__])
 @pytest.mark.parametrize("seed", range(8))
 def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) -> None:
     for step in history(seed, release):
@@ -59,6 +60,6 @@ def test_no_copy_is_forgotten_or_purged_while_in_use(seed: int, release: str) ->
 
 @pytest.mark.parametrize("seed", range(8))
 def test_skipping_unchanged_assignments_gives_the_same_records(seed: int, monkeypatch) -> None:
-    steps = list(history(seed, "0.3.0"))
+    steps = list(history(seed, __version__))
     monkeypatch.setattr(RecordUpdate, "_has_no_data_state", lambda *_: False)
-    assert list(history(seed, "0.3.0")) == steps
+    assert list(history(seed, __version__)) == steps

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from gitmesh import fsops
+from gitmesh import __version__, fsops
 from gitmesh.cli.main import cli
 from gitmesh.core.model.condition import Reason, Severity
 from gitmesh.core.model.transfer import TransferPhase as Phase
@@ -111,7 +111,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> World:
     world = World.begin(tmp_path_factory.mktemp("transfers") / "world")
     for name in ("athens/gitea", "sparta/postgres", "delphi/caddy"):
         (world.mesh / f"assignments/{name}.yaml").unlink()
-    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.write("modules/notes/module.yaml", NOTES)
     world.write(f"assignments/{OLD}/notes.yaml", "{}\n")
     Site(world).deploy()
