@@ -29,8 +29,8 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: ${{ matrix.python }}
-      - name: Install the servers that tests start themselves
-        run: sudo apt-get update -qq && sudo apt-get install -y -qq postgresql
+      - name: Install the tests' servers and ShellCheck
+        run: sudo apt-get update -qq && sudo apt-get install -y -qq postgresql caddy shellcheck
       - name: Lint and test
         run: ./dev lint && ./dev test
 
