@@ -150,8 +150,8 @@ SMALL_TOOLS = {"openssh-client", "openssl", "procps"}
 @pytest.mark.parametrize(
     ("arguments", "tiers", "packages"),
     [
-        ("", ("unit", "smoke"), {"postgresql", "rsync"}),
-        ("--ignore tests/lab", ("unit", "smoke"), {"postgresql", "rsync"}),
+        ("", ("unit", "smoke"), {"caddy", "postgresql", "rsync"}),
+        ("--ignore tests/lab", ("unit", "smoke"), {"caddy", "postgresql", "rsync"}),
         ("--quick", ("unit",), set()),
         ("tests/host --quick", ("unit",), set()),
         ("tests/vault/test_store.py", TIERS, {"go-sops"}),
