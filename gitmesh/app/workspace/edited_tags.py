@@ -15,8 +15,8 @@ from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.repo.git.log import added_lines
 
-_DEFINITIONS = ("modules/*.yaml", "catalogues/*.yaml")
-_MODULE_FOLDER = re.compile(r"(?:catalogues/[^/]+/)?modules/([^/]+)/")
+_DEFINITIONS = ("modules/*.yaml", "catalogue/*.yaml")
+_MODULE_FOLDER = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/")
 _PINNED_IMAGE = re.compile(r"(?<![\w./:-])[\w./:-]+:[\w.-]+@sha256:[0-9a-f]{64}")
 
 

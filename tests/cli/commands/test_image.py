@@ -253,3 +253,18 @@ def test_second_tag_of_an_image_is_accepted_once_the_registry_confirms_it(mesh, 
     assert not is_reported() and "wrote" not in run("image", "pin", "notes")
     run("image", "set", "notes", "2.5")
     assert not is_reported() and file.read_bytes() == NOTES.format(f":2.5@{newer}").encode()
+
+
+def test_override_that_edits_only_the_tag_of_a_catalogue_image_is_reported(mesh, registry, tmp_path):
+    old, new = (registry.push(f"example/notes:{tag}") for tag in ("2.4.0", "2.4.1"))
+    commit(write_mesh(tmp_path / "shop", {"modules/notes/module.yaml": NOTES.format(f":2.4.0@{old}")}))
+    vendor(mesh, tmp_path / "shop")
+    (mesh / "assignments/athens/notes.yaml").touch()
+    git(mesh, "init", "-q")
+    commit(mesh)
+    override = "modules/notes/module.override.yaml"
+    write_mesh(mesh, {override: f"containers:\n  app:\n    image: example/notes:2.4.1@{old}\n"})
+    assert "image-differs" in run("check", "--format", "json")
+    run("image", "pin", "notes")
+    assert new in (mesh / override).read_text()
+    assert "image-differs" not in run("check", "--format", "json")
