@@ -16,7 +16,6 @@ from gitmesh.repo.git.transport import Access, ResourceLimits, Update, fetch, pu
 from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF
 
 MAIN = "refs/heads/main"
-_BRANCHES_AND_TAGS = ("refs/heads/*", "refs/tags/*")
 _MAIL = tuple(
     f"refs/gitmesh/{each}"
     for each in ("answers", "backup", "confirms", "enrol", "report", "reveal", "sealed")
@@ -74,15 +73,20 @@ class History(Struct, frozen=True):
         return {ref.removeprefix(_ACCESS_TESTS) for ref in refs}
 
     def copy_branches(self, source: str, target: str) -> None:
-        """Copy or fast-forward the branches and tags. Nodes do not read these, so none of them switches."""
-        refs = self._fetch(source, *_BRANCHES_AND_TAGS)
+        """Copy or update the branches and tags. Nodes do not read these, so none of them switches."""
+        refs = self._fetch(source, "refs/heads/*", "refs/tags/*")
         self._create(target, {MAIN: refs[MAIN]})  # the first branch becomes the default branch
-        copied = self._fetch(target, *_BRANCHES_AND_TAGS)
+        # Under their own names, these refs would replace the source's, whose commits could then be pruned.
+        copied = self._fetch(target, "refs/heads/*:refs/copied/heads/*", "refs/tags/*:refs/copied/tags/*")
         updates = []
         for ref, commit in sorted(refs.items()):
-            is_current = ref in copied and descends(self.cache, copied[ref], commit)
-            if not is_current:
-                updates.append(Update(ref, commit))
+            existing = copied.get(ref, "")
+            if existing == commit:
+                continue
+            if existing and ref.startswith("refs/heads/") and descends(self.cache, existing, commit):
+                continue
+            # A rebase since the last copy must not block a frozen mesh. Only main is never rewritten.
+            updates.append(Update(ref, commit, expect=None if ref == MAIN else existing))
         push(self.cache, target, updates, limits=_LIMITS, access=self.access)
 
     def freeze(self, url: str, new_origin: str, now: int) -> None:
