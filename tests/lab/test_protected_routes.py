@@ -59,6 +59,24 @@ containers:
     publish: [http]
 provides: {forward-auth: {serves: {address: '${http:address}'}}}
 """,
+    "strict": """\
+requires:
+  http: {host: port, listens: 8080}
+  web:  {module: route, upstream: '${http:address}'}
+containers:
+  main:
+    image: CADDY
+    command: [caddy, run, --config, /Caddyfile, --adapter, caddyfile]
+    files:
+      # The mesh settles only if the health check sends the route's name.
+      /Caddyfile: |
+        :8080
+        @public host strict.example.org
+        respond @public 200
+        respond 400
+    publish: [http]
+    health: {http: {port: http, path: /}, within: 60s}
+""",
     "monitor": """\
 containers:
   main:
@@ -96,6 +114,7 @@ def deploy_sites(house: LabMesh) -> None:
     house.use_image(CADDY, published[CADDY])
     house.fit_caddy()
     house.sh("gitmesh assign gate sparta && gitmesh assign monitor sparta")
+    house.sh("gitmesh assign strict sparta --set web.name=strict.example.org")
     for id_, port in (PROTECTED | {f"other@{node}": 8003 for node in NODES}).items():
         grant = "--grant host-network" if id_.startswith("hosted") else ""
         options = f"--set web.name={name_of(id_)} --place http={port} {grant}"
