@@ -120,3 +120,23 @@ def test_application(applications: Applications, module: str, grade: str) -> Non
             )
         )
         raise
+
+
+@pytest.mark.parametrize(("installed", "is_updated"), [("6.0.10", True), ("10.0", False)])
+def test_image_updates_only_an_older_wordpress(
+    applications: Applications, installed: str, is_updated: bool
+) -> None:
+    applications.clear_for("wordpress")
+    app = applications.start("wordpress")
+    core = {"wp-login.php", "wp-includes/removed.php"}
+    own = {"wp-config.php", "wp-content/index.php", ".htaccess"}
+    simulate_version = f"""
+        sed -i "/^.wp_version/s/'.*'/'{installed}'/" wp-includes/version.php
+        echo '# marked' | tee -a {" ".join(core | own)}
+    """
+    app.exec("wordpress", "sh", "-ec", simulate_version)
+    app.site.sh("gitmesh restart wordpress && gitmesh sync")
+    marked = app.exec("wordpress", "grep", "-rl", "# marked$").split()
+    assert set(marked) == (own if is_updated else own | core)
+    assert (installed not in app.exec("wordpress", "cat", "wp-includes/version.php")) == is_updated
+    check_runs(app)

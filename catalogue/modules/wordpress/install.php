@@ -1,5 +1,5 @@
 <?php
-// Creates the tables and the user `admin` before the site is reachable. A site that has users is left unchanged.
+// Creates the tables and the user `admin` before the site is reachable. A site that has users is only migrated.
 
 define('WP_INSTALLING', true);
 $_SERVER['HTTP_HOST'] = parse_url(getenv('SITE_URL'), PHP_URL_HOST);
@@ -14,11 +14,12 @@ add_filter('wp_die_handler', fn () => function ($error) {
 add_filter('pre_wp_mail', fn () => false);
 add_filter('pre_http_request', fn () => new WP_Error('installing'));
 require '/var/www/html/wp-load.php';
+require_once ABSPATH . 'wp-admin/includes/upgrade.php';
 
 if (is_blog_installed() && $wpdb->get_var("SELECT COUNT(*) FROM $wpdb->users") !== '0') {
+    wp_upgrade();
     exit;
 }
-require_once ABSPATH . 'wp-admin/includes/upgrade.php';
 $password = wp_slash(file_get_contents('/run/secrets/admin'));
 wp_install($_SERVER['HTTP_HOST'], 'admin', 'admin@noreply.localhost', true, '', $password);
 // The installer chooses this structure if it can reach the site.

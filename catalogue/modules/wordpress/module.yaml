@@ -11,8 +11,8 @@ requires:
   http:     {host: port, listens: 80}
 containers:
   wordpress:
-    # The image copies WordPress into `data` once, and WordPress then updates itself. A newer image updates only PHP
-    # and Apache. Single sign-on, object storage and metrics need plugins, which the image does not include.
+    # WordPress runs from `data`, where it updates itself. The job `install` also updates it if the image is newer.
+    # Single sign-on, object storage and metrics need plugins, which the image does not include.
     image: docker.io/library/wordpress:7.1.5-php8.3-apache
     upgrade: {minor: automatic}
     user: '33:33'
@@ -51,7 +51,8 @@ jobs:
   install:
     at: init
     like: wordpress
-    command: [docker-ensure-installed.sh, php, /opt/mesh/install.php]
+    command: [docker-ensure-installed.sh, sh, -c, /opt/mesh/update && exec php /opt/mesh/install.php]
     files:
+      /opt/mesh/update: {from: update.sh, mode: '0555'}
       /opt/mesh/install.php: {from: install.php}
       /run/secrets/admin: '${admin:value}'
