@@ -180,9 +180,14 @@ def _check_contracts(name: str, value: Secret, readers: Mapping[str, ResolvedSec
 
 def _check_formats(checkout: Checkout, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
     """Raise RefusedError if a reader's env or INI file cannot hold the value, which would block its node."""
+    text = value.reveal().decode("utf-8", "replace")
     resolution, _ = checkout.resolve()
+    if not any(why_unwritable(resolution, id_, text) for id_ in readers):
+        return
+    # A release that accepts the value may have been deployed since the last fetch.
+    resolution, _ = checkout.fetched().resolve()
     for id_ in readers:
-        problem = why_unwritable(resolution, id_, value.reveal().decode("utf-8", "replace"))
+        problem = why_unwritable(resolution, id_, text)
         if problem is not None:
             raise RefusedError(f"{id_}: {problem}")
 

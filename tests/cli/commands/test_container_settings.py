@@ -151,7 +151,7 @@ def test_secret_variable_reaches_the_node_through_the_vault(world, monkeypatch):
     for key, value, code in (
         ("env.TOKEN", "GMCANARY-old", 0),
         ("env.TOKEN", "GMCANARY-new", 0),
-        ("env.TOKEN", "GMCANARY-'$", 3),
+        ("env.TOKEN", "GMCANARY-two\nlines", 3),
         ("env.KEY_FILE", "GMCANARY-'$", 0),
     ):
         done = CliRunner().invoke(cli, ["set", "gitea@athens", key, "--secret"], input=f"{value}\n")
@@ -203,3 +203,16 @@ def test_secret_that_a_node_could_not_pass_is_offered_a_file(world, release, val
     assert refused.exit_code == 3 and "env.KEY_FILE" in refused.output
     assert ("gitmesh: '0.4.0'" in refused.output) == (release == "0.3.0")
     assert set_secret(world, "env.KEY_FILE", value).exit_code == 0
+
+
+@pytest.mark.integration
+def test_secret_is_accepted_once_the_new_release_is_deployed(world):
+    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    world.commit_push()
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    world.commit_push()
+    assert set_secret(world, "env.KEY", "ab$cd").exit_code == 3
+    world.deploy()
+    assert set_secret(world, "env.KEY", "ab$cd").exit_code == 0
