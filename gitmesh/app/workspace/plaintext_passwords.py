@@ -30,7 +30,9 @@ def plaintext_password_warnings(mesh: Mesh) -> tuple[Refusal, ...]:
             if key in requires and is_handed(requires[key]):
                 continue
             setting = setting_key(mesh.modules[module], key) if module in mesh.modules else None
-            if setting and isinstance(value, dict):
+            # The settings of an invalid module are unknown, but `{secret: NAME}` holds only a name.
+            is_unloaded = module not in mesh.modules
+            if isinstance(value, dict) and (setting or (is_unloaded and list(value) == ["secret"])):
                 continue
             if any(_is_password(*each) for each in _named_scalars(setting.name if setting else key, value)):
                 place = replace(at.child(key), shown=False)

@@ -117,3 +117,10 @@ def test_an_edit_warns_by_the_name(tmp_path, command, form):
 @pytest.mark.parametrize("line", ["admin-password: ''", "admin-password: /run/x", "title: Password reset"])
 def test_ordinary_values_cause_no_warning(tmp_path, line):
     assert "warning" not in gitmesh("check", "--repo", write_mesh_with_value(tmp_path, line=line)).output
+
+
+def test_secret_variable_of_an_invalid_module_causes_no_warning(tmp_path):
+    write_mesh_with_value(tmp_path, line="env.SMTP_PASSWORD: {secret: gitea-athens-smtp}")
+    (tmp_path / "modules/gitea/module.yaml").write_text(MODULE.replace("@sha256:", "-"))
+    done = gitmesh("check", "--repo", tmp_path)
+    assert done.exit_code == 3 and "secret-exposed" not in done.output
