@@ -96,11 +96,9 @@ def test_c28_c31_special_characters_in_a_secret_are_literal(node: Node) -> None:
     assert (node.path / PASSWORD_FILE).read_text() == ODD
     structured = node.path / PASSWORD_FILE.replace("run/secrets/password", "etc/app.json")
     assert json.loads(structured.read_text())["db"]["password"] == ODD
-    # Env-file parsers differ, so ambiguous values can be delivered only as files.
     line = {"PASSWORD": TextWithHoles((SecretHole(DATABASE),))}
     bare = with_container(DECLARATION, "app@athens", "web", env_file=line)
-    (withheld,) = fill(bare, rotated(DATABASE, ODD)).withheld
-    assert withheld.assignment == "app@athens" and "file" in withheld.why and PASSWORD not in withheld.why
+    assert not fill(bare, rotated(DATABASE, ODD)).withheld, "podman's env-file takes any single line"
 
 
 def test_c32_generated_secret_is_alphanumeric_by_default() -> None:
