@@ -100,6 +100,9 @@ def _has_unclosed_bracket(line: str) -> bool:
     """Return whether `line` leaves a flow collection open, ignoring quoted text."""
     if "'" in line or '"' in line:
         line = _QUOTED.sub("", line)
+    code, comment, _ = line.partition(" #")
+    if comment and _has_unclosed_bracket(code):
+        return True
     return line.count("[") + line.count("{") > line.count("]") + line.count("}")
 
 

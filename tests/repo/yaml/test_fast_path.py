@@ -158,6 +158,7 @@ ENDINGS = ("", "]", "}", "\n", "\nz: 1\n", '"\n', "'\n")
 
 
 @settings(max_examples=400, deadline=None)
+@example("k: [", [" # c", "}", "\n"], "80]")
 @example("k: {", ["#true"], "\n  }")
 @example("k: [", ['"a":', "true"], "]")
 @example("k: [", ["null<<|-[,1e3null~", '"a":', "12:30"], "]")
