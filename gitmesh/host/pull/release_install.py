@@ -67,12 +67,11 @@ def _download_wheel(python: str, version: str, settings: Mapping[str, str], down
     """Download the release's wheel from the first private source that has it."""
     # pip treats all sources as equal, so ask one at a time: a mirror of PyPI must not hide the real wheel.
     sources = [{"PIP_NO_INDEX": "1"}] if settings.get("PIP_FIND_LINKS") else []
-    public_host = run_command([python, "-c", _PRINT_PUBLIC_HOST]).stdout.strip()
-    for option in ("PIP_EXTRA_INDEX_URL", "PIP_INDEX_URL"):
-        for index in settings.get(option, "").split():
-            if urlsplit(index).hostname == public_host:
-                continue
-            sources.append({"PIP_INDEX_URL": index, "PIP_EXTRA_INDEX_URL": index})
+    indexes = settings.get("PIP_EXTRA_INDEX_URL", "").split() + settings.get("PIP_INDEX_URL", "").split()
+    if indexes:
+        public_host = run_command([python, "-c", _PRINT_PUBLIC_HOST]).stdout.strip()
+        private = [index for index in indexes if urlsplit(index).hostname != public_host]
+        sources += [{"PIP_INDEX_URL": index, "PIP_EXTRA_INDEX_URL": index} for index in private]
     if not sources:
         raise BrokenReleaseError(
             "pip has no private index, and the gitmesh package on PyPI is an unrelated project; set "
