@@ -34,7 +34,7 @@ fi
 # Gitea saves a source only if it can download the discovery document.
 gitea web &
 trap 'kill $!; wait' EXIT
-curl --silent --output /dev/null --retry 60 --retry-delay 1 --retry-connrefused $discovery
+curl --silent --output /dev/null --max-time 10 --retry-max-time 90 --retry 60 --retry-delay 1 --retry-connrefused $discovery
 
 settings+=(--provider=openidConnect "--auto-discover-url=$discovery")
 if [ -n "$id" ]; then
