@@ -19,10 +19,11 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          fetch-depth: 0 # the tests run earlier releases
       - name: Install the programs that the tests and the demo start
         run: sudo apt-get update -qq && sudo apt-get install -y -qq caddy postgresql restic rsync shellcheck
       - name: Lint and test
-        run: ./dev lint && ./dev test && ./dev test tests/test_packaging.py
+        run: ./dev lint && ./dev test && ./dev test tests/test_packaging.py tests/years/test_released*.py
       - name: Build
         run: |
           .venv/bin/python -m hatchling build --target wheel --directory dist
