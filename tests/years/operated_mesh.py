@@ -235,6 +235,7 @@ class OperatedMesh:
     def states(self) -> States:
         """Return the status of each assignment."""
         status = json.loads(self.run("status", "--format", "json", expect=(0, 1)))
+        assert "error" not in status, status
         states = {id_: each for node in status["nodes"] for id_, each in node["assignments"].items()}
         self.doubt(states)
         return states

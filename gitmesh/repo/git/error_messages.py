@@ -47,6 +47,7 @@ _LOCAL_DAMAGE = (
     "unexpected line in packed-refs",
     "missing blob",
     "missing tree",
+    "Failed to traverse parents",
     "bad signature",
     "index file corrupt",
     "cannot lock ref",

@@ -326,19 +326,17 @@ def _run_fetch(
 
 
 def _is_shallow(repo: Path) -> bool:
-    """Return whether the repository has a recent shallow marker, and delete an expired one.
+    """Return whether the repository has a recent shallow marker.
 
     The server computes deltas between parentless commits only for shallow clients, and only while it has the
     marked commit. Passing `--depth` every time would triple the cost of an idle fetch.
+
+    An expired marker must stay in place, because the next fetch marks only the refs that changed.
     """
-    marker = repo / "shallow"
     try:
-        if time.time() - marker.stat().st_mtime < _SHALLOW_MAX_AGE_SECONDS:
-            return True
-        marker.unlink()
+        return time.time() - (repo / "shallow").stat().st_mtime < _SHALLOW_MAX_AGE_SECONDS
     except FileNotFoundError:
-        pass
-    return False
+        return False
 
 
 def _split_refspec(refspec: str) -> tuple[str, str]:

@@ -511,3 +511,39 @@ def test_interrupted_push_of_many_refs_keeps_its_progress(served, own):
         with pytest.raises(PushDeclinedError):
             push(own, str(served), updates, atomic=atomic)
         assert len(remote_refs(str(served), ["refs/gitmesh/sealed/*"])) == kept
+
+
+BRANCHES = ("refs/heads/main", "refs/heads/deploy")
+
+
+def advance(repo: Path, ref: str) -> None:
+    """Add a commit to the branch's history."""
+    parents = git(repo, "for-each-ref", "--format=%(objectname)", ref).split()
+    tip = write_commit(repo, {"file": ref.encode()}, parents, message="x", when=1, author="controller")
+    git(repo, "update-ref", ref, tip)
+
+
+def test_renewed_shallow_marker_still_covers_unchanged_branches(served: Path, own: Path) -> None:
+    for ref in BRANCHES:
+        advance(served, ref)
+    fetch(own, served.as_uri(), BRANCHES, newest=True)
+    marker = own / "shallow"
+    os.utime(marker, (0, 0))
+    advance(served, "refs/heads/main")
+    tips = fetch(own, served.as_uri(), BRANCHES, newest=True)
+    assert set(tips.values()) <= set(marker.read_text().split())
+
+    os.utime(marker, (0, 0))
+    fetch(own, served.as_uri(), BRANCHES, newest=True)
+    assert marker.stat().st_mtime > 0, "an idle fetch renews the marker too"
+
+
+def test_missing_history_is_local_damage(served: Path, own: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Earlier releases deleted the shallow marker. Callers rebuild a damaged cache."""
+    advance(served, "refs/heads/deploy")
+    fetch(own, served.as_uri(), BRANCHES, newest=True)
+    (own / "shallow").unlink()
+    advance(served, "refs/heads/main")
+    monkeypatch.setattr("gitmesh.repo.git.transport.PACKS", 0)
+    with pytest.raises(DamagedRepoError):
+        fetch(own, served.as_uri(), BRANCHES, newest=True)
