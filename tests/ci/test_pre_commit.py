@@ -171,7 +171,7 @@ def test_the_index_of_another_repository_is_not_read(mesh: Path, tmp_path: Path)
 def test_pre_commit_installs_the_projects_own_hook(mesh: Path, tmp_path: Path) -> None:
     """With `language: python`, pre-commit clones the project and installs it in its own environment."""
     clone = tmp_path / "gitmesh"
-    names = ("gitmesh", *ASSETS, "pyproject.toml", "README.md", "LICENSE")
+    names = ("gitmesh", "tools", *ASSETS, "pyproject.toml", "README.md", "LICENSE")
     clone.mkdir()
     for name in (*names, ".pre-commit-hooks.yaml"):
         copy = shutil.copytree if (PROJECT / name).is_dir() else shutil.copy
