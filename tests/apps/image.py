@@ -53,7 +53,11 @@ micromamba create --quiet --yes --always-copy --override-channels --channel cond
 """
 _PYPI = _PREFIX + '/opt/conda/bin/python -m pip install --quiet --root-user-action=ignore "$@"'
 # With nodedir, native add-ons compile against the installed headers instead of downloading them.
-_NPM = _PREFIX + 'npm_config_nodedir=/opt/conda npm install --global --prefix /opt/conda --no-audit "$@"'
+# npm waits forever for a download that stalls halfway. A second attempt reuses the finished downloads.
+_NPM = f"""{_PREFIX}export npm_config_nodedir=/opt/conda
+attempt() {{ timeout --signal=KILL 900 npm install --global --prefix /opt/conda --no-audit "$@"; }}
+attempt "$@" || attempt "$@"
+"""
 _FINISH = f"""\
 script=$1 && shift
 while [ $# != 0 ]; do printf %s "$2" | chroot root install -D /dev/stdin "/$1"; shift 2; done
