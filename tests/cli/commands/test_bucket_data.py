@@ -64,7 +64,7 @@ def settle(world):
     deploy(world)
     for _ in range(4):
         results = world.round(world.pass_time(61))
-    assert not results["athens"].conditions
+    assert not results["athens"].conditions, repr(results["athens"])
     deploy(world)
 
 
