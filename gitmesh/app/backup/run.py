@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -12,6 +11,7 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.ssh import gitmesh_words, run_showing_errors
 from gitmesh.app.nodes.waker import START_NEW_PULL
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.ids import module_of
@@ -90,10 +90,7 @@ def back_up_here(
 
 def remote_results(route: Route, arguments: Sequence[str]) -> list[Json]:
     """Run `gitmesh backup run --format json` on a node and return its results."""
-    with access.missing_ssh_errors():
-        done = subprocess.run(
-            [*route.ssh(), access.root_command_line(arguments)], stdout=subprocess.PIPE, check=False
-        )
+    done = run_showing_errors(route, gitmesh_words(arguments))
     try:
         return list(json.loads(done.stdout)["results"])
     except (ValueError, KeyError):

@@ -1,4 +1,4 @@
-"""Reach a node: over the operator's SSH login, or directly if this machine is the node."""
+"""Find the route to a node: the operator's SSH login, or none if this machine is the node."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ import re
 import shlex
 import socket
 import subprocess
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from msgspec import Struct
@@ -27,10 +26,6 @@ if TYPE_CHECKING:
 
 HERE = "."
 """The host name that means this machine."""
-_AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo "$@"; exec "$@"'
-"""A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
-_SSH_FAILED, _NOT_FOUND = 255, 127
-"""The exit codes for an SSH failure and for a command that the shell cannot find."""
 _PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
 """Host names from node files that are safe for ssh, which passes jump hosts to a shell."""
 
@@ -228,36 +223,6 @@ def select_assignment(name: str, assignments: Sequence[str], where: str = "") ->
 
         raise UsageError(f"{name} runs on several nodes\nspecify one of {join_with_and(sorted(found))}")
     return found[0]
-
-
-def root_command_line(arguments: Sequence[str]) -> str:
-    """Return a shell line that runs gitmesh with `arguments` as root, without further forwarding."""
-    command, *rest = arguments
-    return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
-
-
-def run_over_ssh(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None = None) -> int:
-    """Run gitmesh as root over SSH, and return the exit code of ssh without interpreting it.
-
-    The command inherits this process's streams, unless `stdin` replaces the input.
-    """
-    remote_command = root_command_line(arguments)
-    # A terminal lets sudo prompt and Ctrl-C stop `logs --follow`. A pipe must receive unmodified bytes.
-    terminal = ["-t", "-o", "LogLevel=ERROR"] if (stdin or sys.stdin).isatty() and sys.stdout.isatty() else []
-    with missing_ssh_errors():
-        return subprocess.run([*route.ssh(*terminal), remote_command], stdin=stdin, check=False).returncode
-
-
-def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None = None) -> int:
-    """Run gitmesh like `run_over_ssh`, but raise `CommandError` if it cannot start."""
-    host, command, code = route.host, arguments[0], run_over_ssh(route, arguments, stdin)
-    if code == _SSH_FAILED:
-        raise CommandError(f"cannot connect to {host} over SSH", f"gitmesh {command} … --on USER@ADDRESS")
-    if code == _NOT_FOUND:
-        raise CommandError(
-            f"gitmesh or sudo is not installed on {host}", f"gitmesh {command} … --on root@ADDRESS"
-        )
-    return code
 
 
 @contextmanager

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,9 +13,10 @@ from msgspec import Struct
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import HERE
+from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.nodes.ssh import run_as_root
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.host.node.home import HOME
@@ -73,34 +72,33 @@ class Obstacle(Struct, frozen=True):
 
 
 class Survey(Struct, frozen=True):
-    """The output lines of the survey script on `host`, grouped by their first word.
+    """The output lines of the survey script on a machine, grouped by their first word.
 
     `clock_skew` is the number of seconds by which the machine's clock is ahead of the local clock.
     """
 
-    host: str
+    route: Route
     facts: Mapping[str, Sequence[str]]
     clock_skew: int = 0
 
     @classmethod
-    def of(cls, host: str, extra_script: str = "") -> Survey:
+    def of(cls, host: Route | str, extra_script: str = "") -> Survey:
         """Survey `host`, running `extra_script` for additional facts. Raises `CommandError`."""
-        try:
-            output = ShellStep(host, f'{_SURVEY_SCRIPT}{extra_script}\necho "time $(date +%s)"').run()
-        except CommandError as error:
-            why = error.message.rpartition("\n")[2].strip()
-            attempt = "ssh-copy-id" if "Permission denied" in why else "ssh"
-            message = f"cannot log in to {host} with an SSH key; nothing was changed: {why}"
-            raise CommandError(message, error.command or shlex.join([attempt, host])) from None
+        step = ShellStep(host, f'{_SURVEY_SCRIPT}{extra_script}\necho "time $(date +%s)"')
+        route, output = step.route, step.run()
         facts: dict[str, list[str]] = {}
         for line in output.splitlines():
             name, _, value = line.partition(" ")
             facts.setdefault(name, []).append(value.strip())
         if not facts.get("time", [""])[-1].isdecimal():
             raise CommandError(
-                f"{host} did not provide a shell: {output.strip()[:200]}", shlex.join(["ssh", host])
+                f"{route.host} did not provide a shell: {output.strip()[:200]}", route.command_line
             )
-        return cls(host, facts, int(facts["time"][-1]) - int(time.time()))
+        return cls(route, facts, int(facts["time"][-1]) - int(time.time()))
+
+    @property
+    def host(self) -> str:
+        return self.route.host
 
     def all(self, name: str) -> Sequence[str]:
         """Return every value of the fact `name`."""
@@ -130,9 +128,7 @@ class Survey(Struct, frozen=True):
 def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
     """Yield the reasons why the machine cannot become a node."""
     if survey.one("user") != "0":
-        yield Obstacle(
-            "you are not the root user on the machine", "pass root@HOST; with `.`, run this command as root"
-        )
+        yield Obstacle("you are not the root user on the machine", "run this command as root")
     if survey.one("system") not in _SUPPORTED_SYSTEMS:
         system = survey.one("system") or "an unknown system"
         yield Obstacle(
@@ -178,7 +174,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
 
     The machine's own pip downloads the locked dependencies, so the wheels match its Python.
     """
-    host = survey.host
+    host = survey.route
     if missing := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
         yield ShellStep(
             host,
@@ -224,7 +220,8 @@ def install_if_missing(host: str, on_step: StepCallback) -> None:
 
     Raises `CommandError`. If a preflight check fails, nothing is changed.
     """
-    if not _lacks_gitmesh(host):
+    # Enrolling a machine that has gitmesh also works with an SSH password.
+    if run_as_root(Route(host), ["sh", "-c", "command -v gitmesh"], options=()).returncode == 0:
         return
     survey = Survey.of(host)
     refuse_obstacles(list(machine_obstacles(survey)))
@@ -239,15 +236,4 @@ def upgrade_host(survey: Survey, on_step: StepCallback) -> None:
             message, f"upgrade it manually, or run `rm {PROGRAM}` on the node and repeat this command"
         )
     refuse_obstacles(list(machine_obstacles(survey)))
-    run_steps([*installation_steps(survey), ShellStep(survey.host, "gitmesh enrol --timer")], on_step)
-
-
-def _lacks_gitmesh(host: str) -> bool:
-    """Return whether `host` has no gitmesh. If SSH fails, return False; the next step reports that."""
-    try:
-        done = subprocess.run(
-            ["ssh", "-n", "--", host, "command -v gitmesh"], capture_output=True, check=False
-        )
-    except FileNotFoundError:
-        return False
-    return done.returncode in (1, 127)  # "not found" in bash and dash
+    run_steps([*installation_steps(survey), ShellStep(survey.route, "gitmesh enrol --timer")], on_step)

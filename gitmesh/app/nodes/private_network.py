@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-import shlex
-import subprocess
 from ipaddress import IPv4Network
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.access import HERE, missing_ssh_errors, ssh_settings
+from gitmesh.app.nodes.access import HERE, Route, ssh_settings
+from gitmesh.app.nodes.ssh import run_as_root
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.wireguard import endpoint_at, free_address, free_network, network_of, port_of
@@ -109,15 +108,10 @@ def _routes_of(host: str) -> list[IPv4Network]:
     """Return the host's routes, except the mesh's own, which a former node still has."""
     if host == HERE:
         return routed_networks(Path(ROUTES).read_text(), excluded=INTERFACE)
-    with missing_ssh_errors():
-        done = subprocess.run(
-            ["ssh", "-n", "--", host, f"cat {ROUTES}"], stdout=subprocess.PIPE, text=True, check=False
-        )
+    done = run_as_root(Route(host), ["cat", ROUTES], options=())
     if done.returncode:
-        raise CommandError(
-            f"cannot connect to {host} over SSH; nothing was written", shlex.join(["ssh", host])
-        )
-    return routed_networks(done.stdout, excluded=INTERFACE)
+        raise CommandError(f"cannot read {ROUTES} on {host}; nothing was written")
+    return routed_networks(done.stdout.decode(errors="replace"), excluded=INTERFACE)
 
 
 def _endpoint_host(host: str | None, public: str | None) -> str | None:

@@ -12,9 +12,10 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
-from gitmesh.app.nodes.access import HERE, missing_ssh_errors
+from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import install_if_missing
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
+from gitmesh.app.nodes.ssh import run_showing_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write_changes
@@ -81,9 +82,12 @@ def _run_enrol(host: str, words: list[str], token: Token) -> bytes:
 
     Raises `CommandError`. The command reports the cause on the inherited standard error.
     """
-    command = [sys.executable, "-m", *words] if host == HERE else ["ssh", "--", host, shlex.join(words)]
-    with missing_ssh_errors():
-        done = subprocess.run(command, input=token.text.reveal() + b"\n", stdout=subprocess.PIPE, check=False)
+    stdin = token.text.reveal() + b"\n"
+    if host == HERE:
+        command = [sys.executable, "-m", *words]
+        done = subprocess.run(command, input=stdin, stdout=subprocess.PIPE, check=False)
+    else:
+        done = run_showing_errors(Route(host), words, stdin)
     if done.returncode:
         where = "this machine" if host == HERE else host
         raise CommandError(f"enrolment failed on {where} (exit {done.returncode}); nothing was written")

@@ -10,8 +10,9 @@ import sys
 
 from msgspec import Struct
 
-from gitmesh.app.nodes.access import HERE, Route, root_command_line
-from gitmesh.app.nodes.shared_login import sharing_options
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.access import HERE, Route
+from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
@@ -123,16 +124,13 @@ def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | Non
 
 def read_secret(route: Route, secret: str) -> Secret | None:
     """Read a secret with `gitmesh reveal --now` over `route`, without prompts. Return None on failure."""
-    words = ["--now", "--stdout", "--", secret]
-    options = ("-o", "BatchMode=yes", "-o", f"ConnectTimeout={_TIMEOUT_SECONDS}")
-    if route.host == HERE:
-        command = [sys.executable, "-m", "gitmesh", "reveal", f"--on={HERE}", *words]
-    else:
-        # Only join an open login: a new shared one would keep the pipes open. ssh uses the first value.
-        shared = ("-o", "ControlMaster=no", *sharing_options(route.host))
-        command = [*route.ssh(*options, *shared), root_command_line(["reveal", *words])]
+    words = gitmesh_words(["reveal", "--now", "--stdout", "--", secret])
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=60, check=False)
-    except (FileNotFoundError, subprocess.TimeoutExpired):
+        if route.host == HERE:
+            command = [sys.executable, "-m", *words]
+            done = subprocess.run(command, input=b"", capture_output=True, timeout=60, check=False)
+        else:
+            done = run_as_root(route, words, options=NO_PROMPTS, timeout=60)
+    except (CommandError, subprocess.TimeoutExpired):
         return None
     return Secret(done.stdout) if done.returncode == 0 and done.stdout else None

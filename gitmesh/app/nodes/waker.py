@@ -5,7 +5,6 @@ This starts the same units as the timers, so nodes fetch and verify everything a
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Hashable
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
@@ -14,12 +13,11 @@ from tempfile import TemporaryFile
 from threading import Event, Lock
 from time import monotonic
 
-from gitmesh.app.nodes.access import HERE, route_in
-from gitmesh.app.nodes.shared_login import sharing_options
+from gitmesh.app.nodes.access import route_in
+from gitmesh.app.nodes.ssh import NO_PROMPTS, SshError, check_login, root_command
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import SERVICE, START_PULL
-from gitmesh.host.node.programs import last_line
 from gitmesh.repo.git.run import SSH_KEEPALIVE
 
 START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
@@ -29,8 +27,6 @@ START_NEW_PULL = (
 """`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
 MAX_CONNECTIONS = 8
 """How many nodes work at once. By default, sshd on a git or jump host drops logins beyond ten at a time."""
-_AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"'
-_SSH_OPTIONS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10", *SSH_KEEPALIVE)
 
 
 class Waker:
@@ -74,6 +70,8 @@ class Waker:
         try:
             self._run_as_root(node, f"{script} || true")  # the node's report explains a failed unit
             self.finished[node] = tag
+        except SshError as error:
+            self.unreachable[node] = error.reason
         except OSError as error:
             self.unreachable[node] = str(error)
         finally:
@@ -81,11 +79,10 @@ class Waker:
             self._changed.set()
 
     def _run_as_root(self, node: str, script: str) -> None:
-        route, command = self._route(node), ["sh", "-c", _AS_ROOT, "sh", "sh", "-c", script]
-        if route.host != HERE:
-            command = [*route.ssh(*_SSH_OPTIONS, *sharing_options(route.host)), shlex.join(command)]
+        route = self._route(node)
+        command = root_command(route, ["sh", "-c", script], (*NO_PROMPTS, *SSH_KEEPALIVE))
         # A shared connection would keep a pipe open after the client is terminated.
-        with TemporaryFile("w+", errors="replace") as errors:
+        with TemporaryFile() as errors:
             with self._lock:
                 if self._is_closed:
                     return
@@ -95,4 +92,5 @@ class Waker:
                 )
             if child.wait():
                 errors.seek(0)
-                raise ConnectionError(last_line(errors.read()) or f"exit code {child.returncode}")
+                check_login(route, child.returncode, errors.read())
+                raise ConnectionError(f"exit code {child.returncode}")

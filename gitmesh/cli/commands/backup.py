@@ -144,7 +144,8 @@ def run(
     connects to the nodes with your SSH login. Exits with 1 if any backup fails.
     """
     from gitmesh.app.backup.run import back_up_here, local_worker, remote_results, routes_for
-    from gitmesh.app.nodes.access import HERE, run_remote
+    from gitmesh.app.nodes.access import HERE
+    from gitmesh.app.nodes.ssh import run_remote
     from gitmesh.report.backups import format_size
 
     if due:

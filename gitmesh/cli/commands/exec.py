@@ -9,7 +9,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.nodes.access import HERE, Target, run_over_ssh
+from gitmesh.app.nodes.access import HERE, Target
+from gitmesh.app.nodes.ssh import run_over_ssh
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.output.prompts import is_interactive
 

@@ -16,6 +16,7 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes import access
+from gitmesh.app.nodes.ssh import run_remote
 from gitmesh.app.restore import locate_database, restore_database
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
@@ -86,7 +87,7 @@ def restore(
         target = locate_database(name, on, root, repo, credentials)
         if target.route.host != access.HERE:
             options = [f"--format={form}", *([f"--database={source}"] if source else [])]
-            sys.exit(access.run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup))
+            sys.exit(run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup))
         with access.node_errors("restore"):
             database, restored = restore_database(root, target.name, source, backup, _progress())
     click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))

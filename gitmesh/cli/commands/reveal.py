@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.access import HERE, run_remote
+from gitmesh.app.nodes.access import HERE
+from gitmesh.app.nodes.ssh import run_remote
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option

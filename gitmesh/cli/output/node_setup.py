@@ -16,7 +16,7 @@ def print_step(step: ShellStep) -> None:
     """Print the step's purpose and script, with a shell prompt that shows where it runs."""
     if step.purpose:
         click.secho(f"\n{safe(step.purpose)}", bold=True)
-    prompt = f"{step.place.name}$" if isinstance(step.place, Path) else f"{step.place}#"
+    prompt = f"{step.place.name}$" if isinstance(step.place, Path) else f"{step.route.host}#"
     for line in step.script.splitlines():
         click.echo(safe(f"{prompt.removeprefix(HERE)} {line}"))
 

@@ -420,7 +420,7 @@ def test_a_machine_that_ssh_does_not_reach_changes_nothing(mesh: MeshSetup) -> N
     before = file_contents(mesh.mesh)
     done = add(mesh, "--address", "10.7.0.14", "--on", "root@nowhere.invalid")
     assert done.exit_code == 1
-    assert "failed on root@nowhere.invalid (exit 255); nothing was written" in done.output
+    assert "cannot reach root@nowhere.invalid" in done.output
     done = add(mesh, "--address", "10.7.0.14", "--on", ".", "--token-file", mesh.folder / "token")
     assert done.exit_code == 2 and "--token-file cannot be used" in done.output
     assert file_contents(mesh.mesh) == before

@@ -22,8 +22,8 @@ KEY = "A" * 43 + "="
 # Each host is a directory. `clash` has a route to 10.213.4.0/24, and delphi to 10.213.0.0/24.
 SSH = """\
 #!/bin/sh
-[ "$1" = -n ] && shift
 [ "$1" = -G ] && exec echo "hostname ${{3#*@}}"
+until [ "$1" = -- ]; do shift; done
 case "$*" in
 *next@*uname*) exec echo aarch64 ;;
 *delphi@*uname*) exit 255 ;;
@@ -31,9 +31,9 @@ case "$*" in
 esac
 case "$2 $3" in
 *clash*cat*) printf 'eth1\\t0004D50A\\t00000000\\t0001\\t0\\t0\\t0\\t00FFFFFF\\t0\\t0\\t0\\n' ;;
-*.13\\ cat*) printf 'eth1\\t0000D50A\\t00000000\\t0001\\t0\\t0\\t0\\t00FFFFFF\\t0\\t0\\t0\\n' ;;
-*\\ cat* | *\\ command*) ;;
-*) exec sh -c "{python} -m $3 --root {folder}/${{2%@*}}" ;;
+*.13\\ *\\ cat\\ *) printf 'eth1\\t0000D50A\\t00000000\\t0001\\t0\\t0\\t0\\t00FFFFFF\\t0\\t0\\t0\\n' ;;
+*\\ cat\\ * | *command\\ -v* | */dev/tcp/*) ;;
+*) exec sh -c "{python} -m gitmesh ${{3#* gitmesh }} --root {folder}/${{2%@*}}" ;;
 esac
 """
 
