@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE
-from gitmesh.app.nodes.access import HERE
+from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import PROGRAM, VENV, Survey, installation_steps
 from gitmesh.app.nodes.preflight import (
     GIT_HOME,
@@ -37,7 +37,7 @@ _OPERATOR_KEY_OPTIONS = r'restrict,command="exec git-shell -c \"$SSH_ORIGINAL_CO
 _GIT_SSH_KEY = f"/{ETC}/controller/git"
 """The SSH key that gives the root user access to git, for the controller job that renews deployments."""
 _KEY_COMMENT = "gitmesh-start"
-_SSH_CONFIG = "/etc/ssh/ssh_config.d/gitmesh.conf"
+SSH_CONFIG = "/etc/ssh/ssh_config.d/gitmesh.conf"
 _HOOKS_KEY = f"{GIT_HOME}/deploy.key"
 """The hook's copy of the controller key. A key file is readable only by its owner."""
 _RECOVERY_KEY = "/run/gitmesh-recovery.age"
@@ -70,7 +70,7 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
     elif restored:
         yield from _restore_steps(first)
     else:
-        yield from _hook_steps(first, "Update the git hooks to this version of gitmesh.")
+        yield from hook_steps(first.host, first.repo, "Update the git hooks to this version of gitmesh.")
     yield from _change_domain_steps(first, pushed)
     if key_backup is not None:
         keys, second = (shlex.quote(str(each)) for each in (first.keys, key_backup / f"{first.name}-keys"))
@@ -140,7 +140,7 @@ def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
     ]
     purpose = "Create the git repository on the machine, with hooks that check and deploy each push."
     yield ShellStep(first.host, "\n".join(lines), purpose=purpose)
-    yield from _hook_steps(first)
+    yield from hook_steps(first.host, first.repo)
     config = (
         f"Match localuser root user git host {first.public}\n  IdentityFile {_GIT_SSH_KEY}\n"
         f"  UserKnownHostsFile /{ETC}/controller/known_hosts\n  StrictHostKeyChecking accept-new\n"
@@ -150,7 +150,7 @@ def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
         f"install -d -m 700 /{ETC}/controller\n"
         f"test -e {_GIT_SSH_KEY}.pub || yes | ssh-keygen -q -t ed25519 -N '' -C {_KEY_COMMENT} -f "
         f"{_GIT_SSH_KEY}\n"
-        f"cat > {_SSH_CONFIG}\n"
+        f"cat > {SSH_CONFIG}\n"
         f"{LIST_SSH_KEYS} {_GIT_SSH_KEY}.pub | while read -r key; do\n"
         f"  grep -qsF \"$key\" {_AUTHORIZED_KEYS} || printf '%s %s\\n' '{_OPERATOR_KEY_OPTIONS}' \"$key\"\n"
         f"done | {_AS_GIT} tee -a {_AUTHORIZED_KEYS}",
@@ -159,11 +159,14 @@ def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
     )
 
 
-def _hook_steps(first: FirstMachine, purpose: str = "") -> Iterator[ShellStep]:
+def hook_steps(host: Route | str, repo: str, purpose: str = "") -> Iterator[ShellStep]:
     """Yield the steps that install the git hooks, with `purpose` as their heading."""
     for hook in _HOOKS:
-        put = f"{_AS_GIT} sh -c 'cat > $0 && chmod 755 $0' {first.repo}/{hook}"
-        yield ShellStep(first.host, put, (asset("hooks") / Path(hook).name).read_bytes, purpose)
+        source = asset("hooks") / Path(hook).name
+        # An interrupted connection truncates the input, and an empty hook would accept every push.
+        is_complete = f"test $(wc -c < $0.new) = {source.stat().st_size}"
+        put = f"cat > $0.new && {is_complete} && chmod 755 $0.new && mv $0.new $0"
+        yield ShellStep(host, f"{_AS_GIT} sh -c '{put}' {repo}/{hook}", source.read_bytes, purpose)
         purpose = ""
 
 
@@ -313,7 +316,7 @@ def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
         )
     repo = bare_repo(name)
     lines = [
-        f"rm -f {_SSH_CONFIG} {_GIT_SSH_KEY} {_GIT_SSH_KEY}.pub /{ETC}/controller/known_hosts {_HOOKS_KEY}",
+        f"rm -f {SSH_CONFIG} {_GIT_SSH_KEY} {_GIT_SSH_KEY}.pub /{ETC}/controller/known_hosts {_HOOKS_KEY}",
         " ".join(["rm -f", *(f"{repo}/{each}" for each in _HOOKS)]),
         f"test ! -e {_AUTHORIZED_KEYS} || {_AS_GIT} "
         f"sed -i '/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d; / {_KEY_COMMENT}$/d' {_AUTHORIZED_KEYS}",
