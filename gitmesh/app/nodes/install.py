@@ -1,4 +1,4 @@
-"""Inspect a Debian machine, check that it can be a node, and install gitmesh on it."""
+"""Inspect a machine, check that it can be a node, and install gitmesh on it."""
 
 from __future__ import annotations
 
@@ -31,10 +31,12 @@ PACKAGES = (
     *("ca-certificates", "git", "openssh-client", "openssh-server", "python3-venv", "dbus", "iproute2"),
     *("podman", "netavark", "aardvark-dns", "catatonit", "iptables", "wireguard-tools", "rsync"),
     "restic",
+    "skopeo",  # for workstations that lack it
     "nftables",  # netavark on Debian 13 needs this to start containers, but only recommends it
 )
 USERSPACE_WIREGUARD = "wireguard-go"
-_SUPPORTED_SYSTEMS = ("debian 12", "debian 13")
+_MIN_VERSIONS = {"podman": (4, 3), "python3-venv": (3, 11)}
+_SUITABLE_SYSTEMS = "Debian 12, Ubuntu 24.04 or a later release"
 _MIN_FREE_KIB = 2 << 20
 """The space needed in /var/lib for packages and the first images."""
 _MAX_CLOCK_SKEW_SECONDS = 120
@@ -43,6 +45,12 @@ _MAX_CLOCK_SKEW_SECONDS = 120
 _SURVEY_SCRIPT = rf"""set +e
 echo "user $(id -u)"
 (. /etc/os-release && echo "system $ID $VERSION_ID")
+echo "arch $(uname -m)"
+echo "bits $(getconf LONG_BIT)"
+echo "selinux $(cat /sys/fs/selinux/enforce)"
+cut -f2 /proc/net/route | grep -qx 00000000 && echo "default-route ipv4"
+grep -v ' lo$' /proc/net/ipv6_route | grep -q '^0* 00 ' && echo "default-route ipv6"
+command -v apt-get > /dev/null || echo "package-manager other"
 test -d /run/systemd/system && echo "systemd runs"
 df -Pk /var/lib | sed -n '2s/^[^ ]* *[0-9]* *[0-9]* *\([0-9]*\).*/free \1/p'
 test -e {PROGRAM} && echo "gitmesh $(runuser -u nobody -- {PROGRAM} --version 2>&1 | tail -n 1)"
@@ -51,14 +59,21 @@ sed -n 's/^node: /node /p; s/^root_sha256: /root /p; s/^origin: /origin /p' /{NO
 wanted='{" ".join(PACKAGES)}' lacks=
 test -d /sys/module/wireguard || modprobe -nq wireguard || wanted="$wanted {USERSPACE_WIREGUARD}"
 for each in $wanted; do
-    dpkg-query -Wf '${{Status}}' $each | grep -q 'ok installed' || {{ echo "lacks $each"; lacks=1; }}
+    version=$(dpkg-query -Wf '${{Status}} ${{Version}}' $each | sed -n 's/.* ok installed //p')
+    test -n "$version" && echo "version-$each $version" || {{ echo "lacks $each"; lacks="$lacks $each"; }}
 done
-if [ -n "$lacks" ] && lists=$(mktemp -d); then
-    apt-get -qq update --error-on=any -o Dir::State::lists="$lists" -o Dir::Cache="$lists" \
-        -o Acquire::IndexTargets::deb::Packages::DefaultEnabled=false -o Acquire::Languages=none \
+if [ -n "$lacks" ] && lists=$(mktemp -d -p /var/tmp); then
+    set -- -o Dir::State::lists="$lists" -o Dir::Cache="$lists" -o Acquire::Languages=none \
+        -o Acquire::IndexTargets::deb-src::Sources::DefaultEnabled=false
+    apt-get -qq update --error-on=any "$@" \
         -o Acquire::Retries=0 -o Acquire::http::Timeout=15 2>&1 | sed -n 's/^E: /apt /p'
     ls "$lists" | grep -q Release || grep -qrsE '^[^#]*(file|copy):' /etc/apt/sources.list* ||
         echo "apt no sources are configured"
+    offers=$(apt-cache "$@" show --no-all-versions $lacks)
+    for each in $lacks; do
+        version=$(printf '%s\n' "$offers" | sed -n "/^Package: $each$/,/^$/s/^Version: //p")
+        test -n "$version" && echo "version-$each $version" || echo "unavailable $each"
+    done
     rm -r "$lists"
 fi
 """
@@ -113,6 +128,10 @@ class Survey(Struct, frozen=True):
         found = re.fullmatch(r"gitmesh (\d+\.\d+\.\d+)", self.one("gitmesh"))
         return found[1] if found else ""
 
+    def is_node(self) -> bool:
+        """Return whether the machine is enrolled, as opposed to fresh or holding an unpacked backup."""
+        return bool(self.one("root")) and not self.one("restored")
+
     def needs_gitmesh(self) -> bool:
         """Return whether gitmesh is missing, or the copy in `VENV` is broken or differs from this one.
 
@@ -129,12 +148,8 @@ def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
     """Yield the reasons why the machine cannot become a node."""
     if survey.one("user") != "0":
         yield Obstacle("you are not the root user on the machine", "run this command as root")
-    if survey.one("system") not in _SUPPORTED_SYSTEMS:
-        system = survey.one("system") or "an unknown system"
-        yield Obstacle(
-            f"the machine runs {system}, not Debian 12 or 13",
-            "set it up manually: docs/how-to/manual-setup.md",
-        )
+    if not survey.is_node():  # a node that works despite these limits must stay upgradable
+        yield from _platform_obstacles(survey)
     if not survey.one("systemd"):
         yield Obstacle(
             "the machine does not run systemd", "use a physical or virtual machine, not a container"
@@ -155,11 +170,47 @@ def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
         yield Obstacle(
             problem, "upgrade locally, from a clone of that gitmesh version: pipx install --force ."
         )
-    if survey.one("apt") and survey.one("user") == "0":
+    if survey.one("package-manager"):
+        yield Obstacle(
+            f"the machine runs {survey.one('system') or 'an unknown system'}, which has no apt",
+            f"use {_SUITABLE_SYSTEMS}, or set it up manually: docs/how-to/manual-setup.md",
+        )
+    elif survey.one("apt") and survey.one("user") == "0":
         problem = f"the machine cannot reach its package repositories: {survey.one('apt')}"
         yield Obstacle(
             problem, "fix its network or apt sources until this command succeeds there: apt-get update"
         )
+    elif unavailable := survey.all("unavailable"):
+        yield Obstacle(
+            f"the machine's apt sources do not offer {', '.join(unavailable)}",
+            f"use {_SUITABLE_SYSTEMS}; on Ubuntu, also run: add-apt-repository universe",
+        )
+
+
+def _platform_obstacles(survey: Survey) -> Iterator[Obstacle]:
+    """Yield the capabilities and package versions that the machine lacks, whatever its distribution."""
+    if survey.one("bits") == "32":
+        yield Obstacle(
+            "the machine runs a 32-bit system, for which gitmesh's dependencies are not built",
+            "install a 64-bit system (amd64 or arm64)",
+        )
+    if set(survey.all("default-route")) == {"ipv6"}:
+        yield Obstacle(
+            "the machine has no IPv4 default route, which containers need for outgoing connections",
+            "add an IPv4 address at your provider; a private address behind NAT is enough",
+        )
+    if survey.one("selinux") == "1":
+        yield Obstacle(
+            "SELinux is enforcing, and would deny containers access to their files",
+            "use a system without SELinux, or set SELINUX=permissive in /etc/selinux/config and reboot",
+        )
+    for package, (major, minor) in _MIN_VERSIONS.items():
+        version = re.search(r"(\d+)\.(\d+)", survey.one(f"version-{package}"))
+        if version and (int(version[1]), int(version[2])) < (major, minor):
+            yield Obstacle(
+                f"the machine's {package} {version[0]} is too old; {major}.{minor} or later is required",
+                f"upgrade the machine to {_SUITABLE_SYSTEMS}",
+            )
 
 
 def refuse_obstacles(obstacles: Sequence[Obstacle]) -> None:
@@ -178,13 +229,14 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
     if missing := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
         yield ShellStep(
             host,
-            "export DEBIAN_FRONTEND=noninteractive\n"
+            # On Ubuntu, needrestart restarts services without asking.
+            "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1\n"
             "apt-get -qq update\n"
             # Finish an interrupted install. After a boot, automatic upgrades may hold the lock.
             "dpkg --configure --pending || true\n"
             "apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "
             f"install --no-install-recommends {' '.join(missing)}",
-            purpose="Install Debian packages. This is the slowest step.",
+            purpose="Install system packages. This is the slowest step.",
         )
     if not survey.needs_gitmesh():
         return

@@ -16,6 +16,7 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
 from gitmesh.app.nodes.access import HERE, ssh_settings
 from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
+from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
 from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.mesh import Mesh
@@ -31,6 +32,8 @@ UNDO_ARCHIVE = f"/{ETC}/undone.tar"
 _LOCAL_SUFFIXES = (".home.arpa", ".internal", ".local")
 """Suffixes of names for which Caddy uses its own certificate authority."""
 _WEB_PORTS = (80, 443)
+PLATFORMS_DOC = "docs/reference/node-settings.md#tested-platforms"
+_TESTED_PLATFORMS = ("debian 12 on x86_64", "debian 13 on x86_64")
 _RESTORE_DOC = "docs/how-to/disaster-recovery.md#restore-the-first-node"
 
 _EXTRA_SURVEY = r"""echo "hostname $(uname -n)"
@@ -43,7 +46,9 @@ test -e /{controller_key} && echo "keys there"
 runuser -u git -- git -C {repo} rev-parse -q --verify refs/heads/main | sed 's/^/main /'
 test -d {repo}/gitmesh && test ! -e /{timer} && echo "restored files"
 ls /var/lib/mesh | sed 's/^/data /'
-for each in docker ufw firewalld nftables; do systemctl -q is-active $each && echo "beside $each"; done
+{ufw_is_enabled} && echo "ufw active"
+ufw status | sed -n 's/  *LIMIT .*//p' | sed 's/^/ufw-limits /'
+for each in docker firewalld nftables; do systemctl -q is-active $each && echo "beside $each"; done
 """
 
 
@@ -107,6 +112,7 @@ def survey_first_node(host: str, name: str) -> Survey:
     """Survey `host`, including any existing state of the mesh `name`. Raises `CommandError`."""
     more = _EXTRA_SURVEY.format(
         plain_keys=LIST_SSH_KEYS,
+        ufw_is_enabled=UFW_IS_ENABLED,
         node_file=NODE_FILE,
         undone=UNDO_ARCHIVE,
         timer=f"{UNITS}/{TIMER}",
@@ -244,6 +250,9 @@ def mesh_name(survey: Survey) -> str:
 
 def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
     """Yield problems that do not prevent setup but may make the sites unreachable."""
+    platform = f"{survey.one('system') or 'this system'} on {survey.one('arch')}"
+    if platform not in _TESTED_PLATFORMS:
+        yield f"gitmesh has not been tested with {platform}: see {PLATFORMS_DOC}"
     if not _resolve_host(f"any-name.{first.domain}"):
         where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
         yield (
@@ -264,9 +273,17 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
             "local domains use Caddy's own certificate authority: browsers warn of an unknown issuer until "
             "you trust that authority"
         )
+    # Until a container publishes a port, ufw drops the probe just as a provider's firewall would.
+    can_probe = first.host != HERE and (survey.is_node() or not survey.one("ufw"))
     for port in _WEB_PORTS:
-        if first.host != HERE and not _is_port_reachable(first.public, port):
+        if can_probe and not _is_port_reachable(first.public, port):
             yield f"port {port} of {first.public} is unreachable from this computer: open it in the firewall"
+    for rule in survey.all("ufw-limits"):
+        if rule in (first.port, f"{first.port}/tcp", "OpenSSH"):
+            yield (
+                "ufw limits the rate of SSH connections, which makes git fail intermittently: "
+                f"run `ufw allow {rule}` on the machine"
+            )
     if firewalls := survey.all("beside"):
         yield (
             f"{', '.join(firewalls)} may block container ports: run `gitmesh doctor` on the node after setup"

@@ -45,7 +45,7 @@ from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.node_setup import print_enrolment, print_step
+from gitmesh.cli.output.node_setup import offer_ufw_rules, print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import pr_option
 from gitmesh.report.safe import safe
@@ -82,7 +82,7 @@ def node() -> None:
 @click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
 @_enrol_on_option
 @_token_file_option
-@click.option("--yes", "-y", is_flag=True, help="With --on, commit and push without asking.")
+@click.option("--yes", "-y", is_flag=True, help="With --on, add ufw rules, commit and push without asking.")
 @pr_option
 @repo_option
 def add(
@@ -127,10 +127,16 @@ def add(
     if host is None:
         _issue_and_print_token(checkout, file, token_file)
         return
-    print_enrolment(enrol_on(checkout, file, host, print_step))
+    _enrol_machine(checkout, file, host, yes=yes)
     _update_forge(checkout, name)
     if not is_proposing():
         _offer_push(checkout.folder.resolve(), file, yes=yes)
+
+
+def _enrol_machine(checkout: Checkout, file: NodeFile, host: str, *, yes: bool) -> None:
+    enrolment = enrol_on(checkout, file, host, print_step)
+    print_enrolment(enrolment)
+    offer_ufw_rules(host, enrolment.node, yes=yes)
 
 
 def _update_forge(checkout: Checkout, name: str, *, revoke: bool = False) -> None:
@@ -401,7 +407,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
     if host is None:
         _issue_and_print_token(checkout, file, token_file)
     else:
-        print_enrolment(enrol_on(checkout, file, host, print_step))
+        _enrol_machine(checkout, file, host, yes=False)
         print_commit_hint("next: commit this change, then git push && gitmesh sync")
     _update_forge(checkout, name)
     to_stderr = host is None and token_file is None  # standard output has the token

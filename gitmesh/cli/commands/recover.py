@@ -73,7 +73,7 @@ def recover(
 ) -> None:
     """Rebuild a lost mesh from its backups.
 
-    URL is the location passed to `gitmesh backup enable`. HOST is a fresh Debian 12 or 13 machine, at any
+    URL is the location passed to `gitmesh backup enable`. HOST is a fresh Debian or Ubuntu machine, at any
     address, that accepts root logins over SSH. It replaces the vault's node. You do not need the old clone.
 
     Installs gitmesh, verifies the backup, lists the restore points and asks for confirmation. Then restores
@@ -84,7 +84,8 @@ def recover(
     from gitmesh.app.backup.storage import check_storage_url, find_host_key, read_credential
     from gitmesh.app.recover.plan import RecoverOptions, find_unfinished, prepare_recovery
     from gitmesh.app.recover.stages import MeshRecovery
-    from gitmesh.cli.output.node_setup import print_step
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.cli.output.node_setup import offer_ufw_rules, print_step
     from gitmesh.host.backup.restic import BackupStorage
 
     def review(folder: Path, plan: RecoveryPlan) -> None:
@@ -102,6 +103,7 @@ def recover(
             storage = BackupStorage(url, credential, host_key or find_host_key(url))
             started = prepare_recovery(options, storage, print_step, review)
         folder, plan = started
+        offer_ufw_rules(plan.host, open_mesh(folder).mesh.nodes[plan.node], yes=yes)
         try:
             MeshRecovery(folder, plan, options, print_step).run(
                 wait, lambda why: click.echo(safe(f"waiting: {why}"))

@@ -1,4 +1,4 @@
-"""`gitmesh start`: set up a one-node mesh on a fresh Debian machine."""
+"""`gitmesh start`: set up a one-node mesh on a fresh machine."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step
+from gitmesh.app.nodes.ufw import ufw_step
 from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
-from gitmesh.cli.output.node_setup import print_step
+from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.core.model import wireguard
 from gitmesh.report.safe import safe
 
 
@@ -48,14 +50,14 @@ from gitmesh.report.safe import safe
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, **settings: Any) -> None:
-    """Set up a new mesh on a Debian server.
+    """Set up a new mesh on a Debian or Ubuntu server.
 
-    HOST is a fresh Debian 12 or 13 machine that accepts root logins over SSH, or `.` for this machine. If you
-    have no DOMAIN, use `home.arpa`; Caddy then issues certificates from its own authority.
+    HOST is a fresh Debian or Ubuntu machine that accepts root logins over SSH, or `.` for this machine. If
+    you have no DOMAIN, use `home.arpa`; Caddy then issues certificates from its own authority.
 
     Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
-    Each command is printed as it runs.
+    Each command is printed as it runs. If ufw is enabled, offers to open the node's ports; --yes accepts.
 
     Run the command again to resume after an interruption or `--undo`, to correct DOMAIN, or to upgrade
     gitmesh. To replace a lost first node, use `gitmesh recover`.
@@ -77,6 +79,12 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
     if not (dry_run or yes):
         _confirm("Continue?")
         copy = copy or (None if survey.one("main") or is_restored(survey) else _ask_backup_folder())
+    if survey.one("ufw") and not survey.is_node():
+        rules = ufw_step(first.host, None if first.address else wireguard.PORT)
+        if dry_run:
+            print_step(rules)
+        else:
+            offer_firewall_step(rules, yes=yes)
     _run_or_preview(list(start_steps(first, survey, copy and copy.absolute())), dry_run)
     if is_restored(survey) and not dry_run:
         # Do not wait: status reports other nodes as failed until they agree with the vault again.
@@ -107,7 +115,7 @@ def _print_plan(first: FirstMachine, survey: Survey) -> None:
     lines = [
         f"{'Updating' if first.existing_mesh() else 'Creating'} the mesh `{first.name}` for {first.domain}.",
         f"{first.public} will be the node `{first.node}`, with:",
-        *([f"  the Debian packages {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
+        *([f"  the packages {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
         *([f"  this version of gitmesh, in {VENV}"] if survey.needs_gitmesh() else []),
         f"  a `git` account and {first.repo}, to which the root user's SSH keys can push",
         "  the vault (which generates passwords), PostgreSQL, and Caddy on ports 80 and 443",
@@ -169,7 +177,7 @@ def _undo(survey: Survey, name: str, dry_run: bool, yes: bool) -> None:
     )
     click.echo("will remove: gitmesh, its systemd units and its git hooks")
     click.echo(
-        f"will keep: /var/lib/mesh and other data, {bare_repo(name)} and its account, Debian packages,"
+        f"will keep: /var/lib/mesh and other data, {bare_repo(name)} and its account, system packages,"
     )
     click.echo("  the keys in /etc/gitmesh, and your local mesh repository and its keys")
     click.echo("running `gitmesh start` again reuses everything that is kept")

@@ -6,9 +6,15 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.remote_enrol import RemoteEnrolment
 from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ufw import has_ufw, ufw_step
+from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.wireguard import port_of
 from gitmesh.report.safe import safe
 
 
@@ -19,6 +25,25 @@ def print_step(step: ShellStep) -> None:
     prompt = f"{step.place.name}$" if isinstance(step.place, Path) else f"{step.route.host}#"
     for line in step.script.splitlines():
         click.echo(safe(f"{prompt.removeprefix(HERE)} {line}"))
+
+
+def offer_firewall_step(step: ShellStep, *, yes: bool) -> None:
+    """Print the step, and run it if the operator agrees. A failure does not stop the node's setup."""
+    print_step(step)
+    if yes or (is_interactive() and click.confirm("Add these firewall rules?", default=True)):
+        try:
+            step.run()
+        except CommandError as error:
+            warn(error.message)
+        else:
+            return
+    warn("the firewall may block this node's services until you run the commands above on it")
+
+
+def offer_ufw_rules(host: str, node: Node, *, yes: bool) -> None:
+    """Offer the rules that `node` needs, if ufw is enabled on its machine `host`."""
+    if has_ufw(host):
+        offer_firewall_step(ufw_step(host, port_of(node.endpoint) if node.wireguard else None), yes=yes)
 
 
 def print_enrolment(enrolment: RemoteEnrolment) -> None:

@@ -42,6 +42,17 @@ class Traffic(Enum):
 
 _STATES = {Traffic.INBOUND: ("NEW", "DNAT"), Traffic.OUTBOUND: ("NEW",), Traffic.REPLIES: ("ESTABLISHED",)}
 
+# Replies pass ufw by default. `route allow out` would also open unpublished ports, and a line in before.rules
+# would override the administrator's `route deny`.
+_UFW_LINE = f"-A ufw-after-forward {Traffic.INBOUND.value}"
+# The edit is idempotent and relies only on lines that every rules file has.
+_UFW_EDIT = rf"/^{_UFW_LINE}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{_UFW_LINE}\n&/"
+UFW_ALLOW = {
+    Traffic.INBOUND: f"sed -i '{_UFW_EDIT}' /etc/ufw/after.rules",
+    Traffic.OUTBOUND: "ufw route allow in on podman+",
+}
+UFW_ALLOW_DNS = "ufw allow in on podman+ to any port 53"
+
 
 class BlockingRule(Struct, frozen=True):
     """A firewall that drops container traffic, and the command that allows the traffic."""
@@ -92,7 +103,7 @@ def allow_dns_command() -> str:
     """Return the command that opens this machine's firewall for containers' DNS queries."""
     rules = _stdout_or_empty("iptables", "--wait", "--list-rules").splitlines()
     if "-N ufw-user-input" in rules and "-P INPUT DROP" in rules:
-        return "sudo ufw allow in on podman+ to any port 53"
+        return f"sudo {UFW_ALLOW_DNS}"
     if "running" in _stdout_or_empty("firewall-cmd", "--state").split()[:1]:
         return "sudo podman network reload --all"
     for chain in _nft_objects(_stdout_or_empty("nft", "-j", "list", "ruleset"), "chain"):
@@ -157,24 +168,14 @@ def iptables_blockers(
     if not dropped and not doubted:
         return
     if "-N ufw-user-forward" in lines:
-        # Replies pass ufw by default. `route allow out` would also open unpublished ports, and a line in
-        # before.rules would override the administrator's `route deny`.
-        line = f"-A ufw-after-forward {Traffic.INBOUND.value}"
-        # The edit is idempotent and relies only on lines that every rules file has.
-        edit = rf"/^{line}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{line}\n&/"
-        commands = {
-            Traffic.INBOUND: f"sudo sed -i '{edit}' /etc/ufw/after.rules",
-            Traffic.OUTBOUND: "sudo ufw route allow in on podman+",
-        }
-        steps = [command for traffic, command in commands.items() if traffic in dropped | doubted]
+        steps = [f"sudo {command}" for traffic, command in UFW_ALLOW.items() if traffic in dropped | doubted]
         yield BlockingRule("ufw", " && ".join([*steps, "sudo ufw reload"]), dropped, by)
     elif "-N DOCKER-USER" in lines:
         rules = [f"iptables -I DOCKER-USER {each.value}" for each in needed]
         at_start = "".join(f"ExecStartPost=-{each}\\n" for each in rules)
-        kept = (
-            f"printf '[Service]\\n{at_start}' | "
-            "sudo install -D -m 644 /dev/stdin /etc/systemd/system/docker.service.d/podman.conf"
-        )
+        # Ubuntu's Rust `install` cannot replace a file from a pipe.
+        folder = "/etc/systemd/system/docker.service.d"
+        kept = f"sudo mkdir -p {folder} && printf '[Service]\\n{at_start}' | sudo tee {folder}/podman.conf"
         inserts = " && ".join(f"sudo {each}" for each in rules)
         yield BlockingRule(
             "Docker's firewall", f"{inserts} && {kept} && sudo systemctl daemon-reload", dropped, by

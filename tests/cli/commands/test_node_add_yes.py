@@ -10,8 +10,9 @@ pytestmark = pytest.mark.integration
 
 
 def test_yes_pushes_unless_the_clone_has_other_commits(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "enrol_on", lambda _, file, *__: world.write(file.path, "address: 10.7.0.99\n"))
-    monkeypatch.setattr(node, "print_enrolment", lambda _: None)
+    monkeypatch.setattr(
+        node, "_enrol_machine", lambda _, file, host, yes: world.write(file.path, "address: 10.7.0.99\n")
+    )
     git(world.mesh, "config", "user.name", "Operator")
     git(world.mesh, "config", "user.email", "operator@example.org")
     git(world.mesh, "push", "-qu", "origin", "main")

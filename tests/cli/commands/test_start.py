@@ -97,7 +97,7 @@ def test_a_dry_run_prints_the_commands_and_runs_none(laptop: Laptop) -> None:
 def test_all_preflight_problems_are_listed(laptop: Laptop) -> None:
     laptop.names = {"198.51.100.1"}
     wrong = {
-        "system": "alpine 3",
+        "bits": "32",
         "free": "2048",
         "listens": "0050",
         "time": "1",
@@ -107,7 +107,7 @@ def test_all_preflight_problems_are_listed(laptop: Laptop) -> None:
     done = laptop.start("--yes", **wrong, data="postgres")
     assert done.exit_code == 1
     for each in (
-        "alpine 3",
+        "32-bit",
         "2 MiB",
         "port 80",
         "behind",

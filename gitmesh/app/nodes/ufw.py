@@ -1,0 +1,34 @@
+"""The rules that a node needs if ufw is enabled."""
+
+from __future__ import annotations
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.host.node.firewall import UFW_ALLOW, UFW_ALLOW_DNS
+from gitmesh.host.node.wireguard import INTERFACE
+
+UFW_IS_ENABLED = "LC_ALL=C ufw status | grep -qx 'Status: active'"
+"""A shell test. ufw's systemd unit is active even if the firewall is disabled, which is Ubuntu's default."""
+
+
+def has_ufw(host: str) -> bool:
+    """Return whether ufw is known to be enabled on `host`."""
+    try:
+        output = ShellStep(host, f"{UFW_IS_ENABLED} && echo enabled").run()
+    except CommandError:
+        return False
+    return "enabled" in output.splitlines()
+
+
+def ufw_step(host: str, wireguard_port: int | None) -> ShellStep:
+    """Return the step that adds the rules. They come last, so the administrator's own rules still apply."""
+    # Imported late because the transfer code is slow to load.
+    from gitmesh.host.data.drivers.rsync import PORTS
+
+    commands = [UFW_ALLOW_DNS, *UFW_ALLOW.values()]
+    traffic = "connections from containers and to their published ports, such as 80 and 443"
+    if wireguard_port is not None:
+        commands.append(f"ufw allow {wireguard_port}/udp")
+        commands.append(f"ufw allow in on {INTERFACE} to any port {PORTS[0]}:{PORTS[-1]} proto tcp")
+        traffic = f"WireGuard, and {traffic}"
+    return ShellStep(host, "\n".join([*commands, "ufw reload"]), purpose=f"Allow in ufw: {traffic}.")
