@@ -51,7 +51,7 @@ def look_up_images(
 ) -> ImageLookups:
     """Run `lookup` in parallel for each image. Raises CommandError."""
     mesh = with_logins(checkout)
-    if why := why_unavailable():
+    if why := why_unavailable(mesh.registries):
         raise CommandError(f"cannot query registries: {why}", "sudo apt-get install skopeo")
     found, pool = ImageLookups(), ThreadPoolExecutor(MAX_PARALLEL_QUERIES)
     try:

@@ -10,6 +10,7 @@ import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
+from typing import Protocol
 
 from msgspec import field
 
@@ -18,7 +19,7 @@ from gitmesh.core.model.mesh import Json, Registry
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.trust.secret import Secret
 
-_PROGRAM = "skopeo"
+SKOPEO = "skopeo"
 _TIMEOUT_SECONDS = 60
 """The timeout per query, long enough to page through thousands of tags."""
 MAX_PARALLEL_QUERIES = 8
@@ -40,6 +41,22 @@ class RegistryWithLogin(Registry, frozen=True, kw_only=True):
     """A mesh.yaml registry whose `login` returns `USER:PASSWORD` if the operator has access to it."""
 
     login: Callable[[], Secret | None]
+
+
+class CommandRunner(Protocol):
+    """A function that runs a command on another machine. Raises `RegistryError` and `TimeoutExpired`."""
+
+    def __call__(
+        self, command: Sequence[str], stdin: bytes, *, timeout: float
+    ) -> subprocess.CompletedProcess[bytes]: ...
+
+
+class RemoteRegistries(dict[str, Registry]):
+    """A mesh's registry settings, for queries with the skopeo of the machine that `run` reaches."""
+
+    def __init__(self, registries: Mapping[str, Registry], run: CommandRunner) -> None:
+        super().__init__(registries)
+        self.run = run
 
 
 class RemoteImage(PartialStruct, frozen=True):
@@ -67,9 +84,10 @@ def full_image_name(image: str) -> str:
     return f"{name}{at}{digest}"
 
 
-def why_unavailable() -> str:
+def why_unavailable(registries: Mapping[str, Registry]) -> str:
     """Return why this machine cannot query registries, or an empty string if it can."""
-    return "" if shutil.which(_PROGRAM) else f"{_PROGRAM} is not installed"
+    is_available = isinstance(registries, RemoteRegistries) or shutil.which(SKOPEO)
+    return "" if is_available else f"{SKOPEO} is not installed"
 
 
 def inspect_images(
@@ -86,7 +104,7 @@ def inspect_images(
             return f"{error}; try `{error.command}`" if error.command else str(error)
 
     names = sorted(set(images))
-    if why := why_unavailable():
+    if why := why_unavailable(registries):
         return {}, dict.fromkeys(names, why)
     with ThreadPoolExecutor(MAX_PARALLEL_QUERIES) as pool:
         found: dict[str, RemoteImage | str] = {}
@@ -141,10 +159,10 @@ def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: 
     own, _, rest = image.partition("/")
     spec = registries.get(own, Registry())
     name = f"{spec.mirror or own}/{rest}"
-    host, done, login = registry_of(name), _run_skopeo(name, arguments), None
+    host, done, login = registry_of(name), _run_skopeo(name, registries, arguments), None
     is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
     if is_denied and isinstance(spec, RegistryWithLogin) and (login := spec.login()):
-        done = _run_skopeo_with_login(name, arguments, login)
+        done = _run_skopeo_with_login(name, registries, arguments, login)
     if done.returncode == 0:
         return done.stdout
     errors = done.stderr.decode(errors="replace").strip()
@@ -161,7 +179,9 @@ def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: 
                 "and if you have root SSH access to the vault's node; log in with your own account, or "
                 f"request the credential with `gitmesh reveal mesh@NODE.{spec.credential}`"
             )
-        raise RegistryError(why, f"{_PROGRAM} login {host}")
+        if isinstance(registries, RemoteRegistries):
+            why += f"; to use your own account, first install {SKOPEO} on this machine"
+        raise RegistryError(why, f"{SKOPEO} login {host}")
     if _UNKNOWN.search(errors):
         raise RegistryError(f"{name} does not exist")
     # skopeo prints a chain of errors with the root cause last.
@@ -170,18 +190,22 @@ def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: 
 
 
 def _run_skopeo_with_login(
-    name: str, arguments: Sequence[str], login: Secret
+    name: str, registries: Mapping[str, Registry], arguments: Sequence[str], login: Secret
 ) -> subprocess.CompletedProcess[bytes]:
     """Run skopeo with credentials on stdin, keeping them out of arguments and files."""
     auths = {registry_of(name): {"auth": base64.b64encode(login.reveal()).decode()}}
-    return _run_skopeo(name, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode())
+    return _run_skopeo(
+        name, registries, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode()
+    )
 
 
 def _run_skopeo(
-    name: str, arguments: Sequence[str], stdin: bytes = b""
+    name: str, registries: Mapping[str, Registry], arguments: Sequence[str], stdin: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
-    command = [_PROGRAM, *arguments, f"docker://{name}"]
+    command = [SKOPEO, *arguments, f"docker://{name}"]
     try:
+        if isinstance(registries, RemoteRegistries):
+            return registries.run(command, stdin, timeout=_TIMEOUT_SECONDS)
         return subprocess.run(
             command, input=stdin, capture_output=True, timeout=_TIMEOUT_SECONDS, check=False
         )

@@ -70,7 +70,7 @@ def draft_module_file(
 
 def _inspect_images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:
     """Fetch the containers' image metadata from their registries, by full image name."""
-    if why := why_unavailable():
+    if why := why_unavailable(mesh.registries):
         raise CommandError(f"cannot read the images' default settings: {why}", "sudo apt-get install skopeo")
     try:
         return {

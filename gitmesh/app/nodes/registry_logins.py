@@ -13,13 +13,16 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.mesh import Mesh
-from gitmesh.images.registry import RegistryWithLogin
+from gitmesh.images.registry import RegistryWithLogin, why_unavailable
 from gitmesh.repo.git.run import RepoError
 from gitmesh.trust.secret import Secret
 
 
 def with_logins(checkout: Checkout) -> Mesh:
-    """Return the checkout's mesh with registries that fetch their login from the vault on first use."""
+    """Return the checkout's mesh with registries that fetch their login from the vault on first use.
+
+    If this machine has no skopeo, the registries are queried from the vault's node.
+    """
     known: dict[str, Secret | None] = {}
     lock = threading.Lock()
 
@@ -29,12 +32,17 @@ def with_logins(checkout: Checkout) -> Mesh:
                 known[host] = _read_registry_login(checkout, host)
             return known[host]
 
-    registries = {
+    private = {
         host: RegistryWithLogin(each.mirror, each.credential, login=partial(login, host))
         for host, each in checkout.mesh.registries.items()
         if each.credential is not None
     }
-    return replace(checkout.mesh, registries={**checkout.mesh.registries, **registries})
+    registries = {**checkout.mesh.registries, **private}
+    if why_unavailable(registries):
+        from gitmesh.app.nodes.remote_skopeo import through_vault_node
+
+        return replace(checkout.mesh, registries=through_vault_node(checkout.folder, registries))
+    return replace(checkout.mesh, registries=registries)
 
 
 def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:

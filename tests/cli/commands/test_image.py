@@ -143,7 +143,7 @@ def test_lookup_errors_are_reported(mesh, monkeypatch):
     assert "did you mean `gitea`" in run("image", "update", "gittea", code=2)
     write_notes_module(mesh, "' [")
     assert "modules/notes/module.yaml" in run("image", "pin", code=1)
-    monkeypatch.setattr("gitmesh.images.registry._PROGRAM", "no-skopeo")
+    monkeypatch.setattr("gitmesh.images.registry.SKOPEO", "no-skopeo")
     assert "apt-get install skopeo" in run("image", "pin", "gitea", code=1)
 
 
