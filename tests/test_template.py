@@ -21,6 +21,7 @@ from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import check, read
+from gitmesh.repo.yaml.edit import put
 from tests.real import PROJECT
 from tests.template import TEMPLATE, bundled_module
 
@@ -66,6 +67,15 @@ def test_template_resolves() -> None:
 
 
 @pytest.mark.rule("G8")
+def test_caddy_keeps_its_container_ports_on_other_host_ports() -> None:
+    files = template()
+    path = "assignments/delphi/caddy.yaml"
+    files[path] = put(files[path], ["place"], {"http": 8080, "https": 8443})
+    bindings = resolve(load(files)[0], Record()).bindings
+    ports = [bindings["caddy@delphi", name].fields for name in ("http", "https")]
+    assert [(each["port"], each["listens"]) for each in ports] == [(8080, 80), (8443, 443)]
+
+
 def test_database_consumers_declare_an_upgrade_policy() -> None:
     """They migrate their database at startup, so a revert must be refused."""
     mesh = load(template())[0]

@@ -4,8 +4,8 @@ seats: [mesh-edge]
 requires:
   data:    {host: directory, owner: '0:0', mode: '0700'}
   config:  {host: directory, owner: '0:0', mode: '0700'}
-  http:    {host: port, number: 80, reach: public}
-  https:   {host: port, number: 443, protocol: tcp+udp, reach: public}
+  http:    {host: port, number: 80, listens: 80, reach: public}
+  https:   {host: port, number: 443, listens: 443, protocol: tcp+udp, reach: public}
   metrics: {host: port, listens: 2020}
   machine: {host: machine}
   # The email address for certificate authority accounts. Without one, Caddy uses only Let's Encrypt.
