@@ -156,7 +156,7 @@ def check_units(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_podman(context: DoctorContext) -> Iterator[Finding]:
-    """Check that podman is installed if needed, and that its version is supported."""
+    """Check that podman is installed if needed, and that its version and netavark's are supported."""
     declaration = context.declaration()
     wanted = declaration is not None and any(each.containers for each in declaration.assignments.values())
     if shutil.which("podman") is None:
@@ -182,6 +182,10 @@ def check_podman(context: DoctorContext) -> Iterator[Finding]:
         )
     else:
         yield ok("podman", f"{reply.out}, {how}")
+    backend = run_query("podman", "info", "--format", "{{.Host.NetworkBackendInfo.Version}}").out
+    if backend.startswith("netavark 2.0."):
+        message = "version 2.0 blocks connections between services on this node; upgrade to 2.1 or later"
+        yield problem_finding("netavark", message, "sudo apt-get install netavark  # then reboot")
 
 
 def check_firewall(context: DoctorContext) -> Iterator[Finding]:

@@ -126,6 +126,15 @@ def test_enforcing_selinux_is_reported(
     assert "designed for Debian" in machine.found("SELinux")["SELinux"][1]
 
 
+@pytest.mark.parametrize(("version", "isolates"), [("1.14.0", False), ("2.0.1", True), ("2.1.0", False)])
+def test_netavark_that_isolates_published_ports_is_reported(
+    machine: Machine, version: str, isolates: bool
+) -> None:
+    script = f'#!/bin/sh\ntest "$1" = info && echo netavark {version} || echo 6.0.0\n'
+    (machine.programs / "podman").write_text(script)
+    assert ("netavark" in machine.found("podman")) == isolates
+
+
 def test_missing_openssl_is_reported(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(machine.programs))
     verdict, message, command = machine.found("boot")["boot"]
