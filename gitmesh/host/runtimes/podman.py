@@ -78,6 +78,7 @@ from gitmesh.host.runtimes.port_forwarding import (
     reset_stranded_connections,
 )
 from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
+from gitmesh.host.runtimes.signals import send_signal
 from gitmesh.host.runtimes.units import (
     BOOT_DROP_INS,
     MeshOwner,
@@ -518,7 +519,8 @@ class PodmanRuntime:
         if instance is None:
             raise ContainerError("the container is not running")
         if "signal" in how:
-            podman("kill", f"--signal={how['signal']}", instance.id)
+            # With runc, Ubuntu 24.04's AppArmor profile lets `podman kill` send only signals that stop.
+            send_signal(instance.pid, how["signal"])
         else:
             result = run("podman", "exec", instance.id, *map(str, how["command"]))
             if result.returncode:
