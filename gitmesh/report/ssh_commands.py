@@ -16,7 +16,9 @@ from gitmesh.report.hint import Hint
 
 Ssh = Callable[[str], str]
 """A function from a node to the prefix that runs one argument there as root: ssh, or a local shell."""
-_SSH_TO_NODE = re.compile(r"\bssh root@([a-z0-9-]+)(?= )")
+SUDO_SHELL = " sudo sh -c"
+"""The end of an ssh prefix that logs in as another user than root."""
+_SSH_TO_NODE = re.compile(r'\bssh root@([a-z0-9-]+) ("(?:[^"\\]|\\.)*")')
 # Extended attributes include ACLs with numeric user IDs, whereas --acls uses names.
 _TAR_PRESERVE_OPTIONS = '--numeric-owner --xattrs "--xattrs-include=*"'
 
@@ -31,23 +33,32 @@ def hint_with_ssh(hint: Hint, ssh: Ssh | None) -> str:
     if not hint.node or ssh is None or not (ssh_prefix := ssh(hint.node)).startswith("ssh "):
         return str(hint)
     if hint.needs_key_file:
-        return f"{hint}, after copying the key file there; to connect: {ssh_prefix}"
-    return str(Hint(f"{ssh_prefix} {shlex.quote(hint.command)}", remark=hint.remark))
+        login = (
+            f"{ssh_prefix.removesuffix(SUDO_SHELL)} -t sudo -i" if SUDO_SHELL in ssh_prefix else ssh_prefix
+        )
+        return f"{hint}, after copying the key file there; to connect: {login}"
+    return str(Hint(_prefixed(ssh_prefix, shlex.quote(hint.command)), remark=hint.remark))
 
 
 def _wrap_guarded_command(found: re.Match[str], node: str, ssh: Ssh) -> str:
     """Return a guarded command wrapped in SSH. An rsync between nodes becomes a tar pipeline."""
     script = found[0]
     if _SSH_TO_NODE.match(script, len("if ")):
-        return _SSH_TO_NODE.sub(lambda each: ssh(each[1]), script)
+        return _SSH_TO_NODE.sub(lambda each: _prefixed(ssh(each[1]), each[2]), script)
     # Double quotes are easier to read inside single quotes.
     script = script.replace(f"'{NOT_DONE}'", f'"{NOT_DONE}"')
     copy = _parse_rsync(found["command"])
     if copy is None:
-        return f"{ssh(node)} {shlex.quote(script)}"
+        return _prefixed(ssh(node), shlex.quote(script))
     origin, source, location = copy
     unpack = script.replace(found["command"], _unpack_command(location), 1)
-    return f"{ssh(origin)} {shlex.quote(_pack_command(source))} | {ssh(node)} {shlex.quote(unpack)}"
+    pack = _prefixed(ssh(origin), shlex.quote(_pack_command(source)))
+    return f"{pack} | {_prefixed(ssh(node), shlex.quote(unpack))}"
+
+
+def _prefixed(prefix: str, quoted: str) -> str:
+    """Append a quoted script. Before sudo starts its shell, the login shell removes one level of quotes."""
+    return f"{prefix} {shlex.quote(quoted) if prefix.endswith(SUDO_SHELL) else quoted}"
 
 
 def _parse_rsync(command: str) -> tuple[str, str, str] | None:

@@ -124,6 +124,17 @@ def test_database_copy_uses_each_nodes_ssh_address() -> None:
     assert with_ssh(said, "athens", by_address).count(".example.org ") == 3
 
 
+def test_whole_command_runs_under_sudo() -> None:
+    def through_sudo(node: str) -> str:
+        return f"ssh admin@{node} sudo sh -c"
+
+    programs = 'ssh() { shift; eval "$*"; }; sudo() { WHO=root "$@"; }\n'
+    hint = hint_with_ssh(Hint("true; echo 'as' $WHO", "sparta"), through_sudo)
+    copy = guarded_by("athens", r"""ssh root@sparta "true; echo 'as' \$WHO" | ssh root@delphi "cat" """)
+    for command in (hint, with_ssh(copy, "athens", through_sudo).replace("test -e", "test ! -e")):
+        assert subprocess.check_output(["sh", "-c", programs + command], text=True) == "as root\n"
+
+
 def test_hint_uses_ssh_unless_node_is_local() -> None:
     hint = Hint("gitmesh pull --retry", "sparta", remark="unless a commit has to mend it")
     there = "ssh root@sparta.example.org 'gitmesh pull --retry'  # unless a commit has to mend it"

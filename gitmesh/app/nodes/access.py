@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import os
 import re
 import shlex
@@ -183,6 +184,7 @@ def ssh_settings(host: str) -> dict[str, str]:
 def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
     """Return a cached function that maps a node to the prefix for running a command there as root."""
     from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.report.ssh_commands import SUDO_SHELL
 
     clone = cache(lambda: open_mesh(repo) if repo or in_a_clone() else None)
 
@@ -191,17 +193,29 @@ def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
         route = route_in(None if node == this_node(Path("/")) else clone(), node)
         if route.host == HERE:
             return "sudo sh -c" if os.geteuid() else "sh -c"
-        # A bare node name may log in as a sudo user, and sudo cannot prompt inside a pipeline.
+        if _needs_sudo(route, node):
+            return route.command_line + SUDO_SHELL
         return (Route(f"root@{node}") if route.host == node else route).command_line
 
     return ssh
 
 
+def _needs_sudo(route: Route, node: str) -> bool:
+    """Return whether the operator chose another login than root for the node."""
+    user = ssh_settings(route.host).get("user", "root")
+    is_default = route.host == node and user == getpass.getuser()
+    return user != "root" and not is_default
+
+
 def with_route(text: str, node: str, repo: Path | None) -> str:
-    """Replace `ssh NODE` in `text` with the ssh command that reaches the node."""
+    """Replace `ssh NODE` in `text` with the ssh command that reaches the node's container engine."""
     by_name = f"ssh {node} "
     route = route_to(node, repo) if by_name in text else Route(HERE)
-    return text if route.host == HERE else text.replace(by_name, f"{route.command_line} ")
+    if route.host == HERE:
+        return text
+    if _needs_sudo(route, node):
+        text = re.sub(rf"({by_name}'?|\$\()(?=docker |podman )", r"\1sudo ", text)
+    return text.replace(by_name, f"{route.command_line} ")
 
 
 def in_a_clone() -> bool:
