@@ -31,7 +31,7 @@ _ARGUMENT_FORMATS = {
     ),
     "HOST": (
         rf"\.|(\w[\w.-]*@)?{_HOST}",
-        "root@NAME-OR-ADDRESS or `.`\n  set a custom port in ~/.ssh/config",
+        "USER@NAME-OR-ADDRESS or `.`\n  set a port or jump host in ~/.ssh/config",
     ),
     "--name": (NAME, _NAME_RULE),
     "--node": (NAME, _NAME_RULE),

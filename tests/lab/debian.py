@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from hashlib import sha256
 from pathlib import Path
 
@@ -60,13 +61,25 @@ cd ../.. && mv new "$offered"
 def bare_debian(release: str) -> Path:
     """Return the release's root filesystem. Skip or fail the test if it cannot be built."""
     require(os.geteuid() == 0, "only root can make a Debian")
+    _fetch(release, _OFFERED, _WANTED, _LOCKED)
+    return CACHE / release / "root"
+
+
+def install_packages(machine: Machine, *packages: str) -> None:
+    """Install further packages on one booted bare machine."""
+    folder = machine.debian.with_name("+".join(packages))
+    _fetch(folder.parent.name, folder.name, packages, b"")
+    install = f"DEBIAN_FRONTEND=noninteractive apt-get -qq install {folder}/debs/*.deb"
+    machine.run("sh", "-c", install, within=600)
+
+
+def _fetch(release: str, folder: str, packages: Sequence[str], requirements: bytes) -> None:
     (CACHE / release).mkdir(parents=True, exist_ok=True)
     result = subprocess.run(
-        ["sh", "-c", _FETCH, "sh", _OFFERED, sys.executable, release, _PYTHONS[release], *_WANTED],
-        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=_LOCKED, capture_output=True,
+        ["sh", "-c", _FETCH, "sh", folder, sys.executable, release, _PYTHONS[release], *packages],
+        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=requirements, capture_output=True,
     )  # fmt: skip
     require(result.returncode == 0, f"no bare Debian could be made: {result.stderr.decode().strip()}")
-    return CACHE / release / "root"
 
 
 def offer_packages(machine: Machine) -> None:

@@ -10,6 +10,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import operator_access, scratch_repo
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.mesh import Keys, Node
@@ -67,7 +68,7 @@ def fetch_enrolment(checkout: Checkout, name: str, credentials: Path | None) -> 
     with scratch_repo() as cache:
         limits = ResourceLimits(seconds=60, file=16 << 20)
         url, access = (
-            checkout.mesh.mailbox or checkout.mesh.origin,
+            mailbox_url(checkout.folder, checkout.mesh.origin, checkout.mesh.mailbox or checkout.mesh.origin),
             operator_access(checkout.folder, credentials),
         )
         commit = fetch(cache, url, [ref], limits, access).get(ref)

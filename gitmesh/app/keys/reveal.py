@@ -8,6 +8,7 @@ from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
 from gitmesh.app.keys.recipients import check_key_not_removed, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import fetch_files, operator_access
 from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -85,7 +86,8 @@ def fetch_revealed(
 ) -> RevealedValue:
     """Fetch a revealed secret and verify that the current vault signed it. Raises CommandError, RepoError."""
     root = newest_verified_root(checkout).root
-    url, access = mailbox or checkout.mesh.mailbox, operator_access(checkout.folder, credentials)
+    url = mailbox or mailbox_url(checkout.folder, checkout.mesh.origin, checkout.mesh.mailbox)
+    access = operator_access(checkout.folder, credentials)
     if not url:
         raise UsageError("mesh.yaml defines no mailbox, and --mailbox was not passed")
     blob = (fetch_files(url, REVEAL, access) or {}).get(f"{name}.json")

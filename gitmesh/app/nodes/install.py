@@ -77,6 +77,18 @@ if [ -n "$lacks" ] && lists=$(mktemp -d -p /var/tmp); then
     rm -r "$lists"
 fi
 """
+_AWAIT_CLOUD_INIT = "timeout 600 cloud-init status --wait > /dev/null 2>&1 || true\n"
+"""At the first boot, cloud-init may still change apt's sources and install packages."""
+# DPkg::Lock::Timeout does not cover the locks on apt's lists and downloads.
+_DEFINE_APT = """\
+apt_get() {
+  for attempt in $(seq 120); do
+    output=$(LC_ALL=C apt-get -qq "$@" 2>&1) && return
+    case $output in *'Could not get lock'*) sleep 5 ;; *) break ;; esac
+  done
+  echo "$output"; return 1
+}
+"""
 
 
 class Obstacle(Struct, frozen=True):
@@ -227,14 +239,14 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
     """
     host = survey.route
     if missing := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
+        wait = "" if survey.host == HERE else _AWAIT_CLOUD_INIT  # cloud-init may be running this command
         yield ShellStep(
             host,
             # On Ubuntu, needrestart restarts services without asking.
             "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1\n"
-            "apt-get -qq update\n"
-            # Finish an interrupted install. After a boot, automatic upgrades may hold the lock.
-            "dpkg --configure --pending || true\n"
-            "apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "
+            f"{wait}{_DEFINE_APT}apt_get update\n"
+            "dpkg --configure --pending || true\n"  # finish an interrupted install
+            "apt_get -o Dpkg::Options::=--force-confold "
             f"install --no-install-recommends {' '.join(missing)}",
             purpose="Install system packages. This is the slowest step.",
         )

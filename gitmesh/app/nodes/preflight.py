@@ -25,8 +25,9 @@ from gitmesh.host.node.home import ETC
 from gitmesh.host.node.installation import NODE_FILE
 
 GIT_HOME = "/srv/git"
-LIST_SSH_KEYS = "grep -hsE '^(ssh|ecdsa|sk)-' /root/.ssh/authorized_keys"
-"""A command that lists the root user's unrestricted SSH keys. Restricted keys must not gain push access."""
+_LOGIN_HOME = '"$(getent passwd "${SUDO_USER:-root}" | cut -d: -f6)"'
+LIST_SSH_KEYS = f"grep -hsE '^(ssh|ecdsa|sk)-' {_LOGIN_HOME}/.ssh/authorized_keys"
+"""A command that lists the login user's unrestricted SSH keys. Restricted keys must not gain push access."""
 UNDO_ARCHIVE = f"/{ETC}/undone.tar"
 """The archive in which `--undo` saves the node's keys and state."""
 _LOCAL_SUFFIXES = (".home.arpa", ".internal", ".local")
@@ -175,7 +176,7 @@ def machine_conflicts(survey: Survey) -> Iterator[Obstacle]:
         yield Obstacle(problem, f"on the machine: rm {PROGRAM}")
     if survey.host != HERE and not survey.one("key"):
         problem = (
-            "the root user's authorized_keys has no key without options, so no key would get push access"
+            "the login user's authorized_keys has no key without options, so no key would get push access"
         )
         yield Obstacle(problem, shlex.join(["ssh-copy-id", "-f", survey.host]))
 

@@ -6,6 +6,7 @@ import re
 import shlex
 import subprocess
 import sys
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
@@ -15,14 +16,19 @@ from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_comm
 from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import install_if_missing
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
-from gitmesh.app.nodes.ssh import run_showing_errors
+from gitmesh.app.nodes.ssh import run_as_root, run_showing_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write_changes
 from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.remotes import KeyRole
+from gitmesh.host.node.installation import SSH_FILES
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
+
+_TIMED_OUT = 124
+"""The exit code of `timeout`."""
 
 
 class RemoteEnrolment(Struct, frozen=True):
@@ -43,6 +49,7 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     token = Token.generate(file.name)
     after = file.put({"enrol": token.key.public_text}).check(checkout)
     if host != HERE:
+        _check_reaches_origin(host, after.mesh.origin)
         install_if_missing(host, on_step)
     # An operator who is root on the node already has git access. A node account can write only its own refs.
     account = ("--no-account",) if host == HERE else ()
@@ -66,6 +73,22 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     if host != HERE and enrolled is not None:
         remember_host(checkout.folder, enrolled.sign, host)
     return RemoteEnrolment(node, file.path, fingerprint(after.mesh.id, file.name, keys))
+
+
+def _check_reaches_origin(host: str, origin: str) -> None:
+    """Raise `CommandError` if a firewall keeps `host` from the git host's SSH port."""
+    url = urlsplit(origin)
+    if url.scheme != "ssh":
+        return
+    port = url.port or 22
+    connect = shlex.join(["bash", "-c", 'exec 3<> "$0"', f"/dev/tcp/{url.hostname}/{port}"])
+    # The git host itself uses loopback, and a node's own SSH configuration may name a proxy.
+    script = f"test -d {shlex.quote(url.path)} || test -e /{SSH_FILES[KeyRole.NODE]} || timeout 15 {connect}"
+    if run_as_root(Route(host), ["sh", "-c", script], options=()).returncode == _TIMED_OUT:
+        raise CommandError(
+            f"{host} gets no response from the git host {url.hostname}; nothing was changed\n"
+            f"in the git host's firewall or security group, open TCP port {port} to this machine"
+        )
 
 
 def _detect_architecture(host: str) -> str:

@@ -36,6 +36,7 @@ _AUTHORIZED_KEYS = f"{GIT_HOME}/.ssh/authorized_keys"
 _OPERATOR_KEY_OPTIONS = r'restrict,command="exec git-shell -c \"$SSH_ORIGINAL_COMMAND\""'
 _GIT_SSH_KEY = f"/{ETC}/controller/git"
 """The SSH key that gives the root user access to git, for the controller job that renews deployments."""
+_LOOPBACK = "127.0.0.1"
 _KEY_COMMENT = "gitmesh-start"
 SSH_CONFIG = "/etc/ssh/ssh_config.d/gitmesh.conf"
 _HOOKS_KEY = f"{GIT_HOME}/deploy.key"
@@ -81,6 +82,8 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
         )
     if not pushed:
         yield from _enrol_steps(first)
+    yield loopback_step(first)
+    if not pushed:
         yield from _assign_steps(first)
         commit = f"git diff --cached --quiet || git commit -qm 'Create the mesh on {first.node}'"
         yield ShellStep(
@@ -141,10 +144,6 @@ def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
     purpose = "Create the git repository on the machine, with hooks that check and deploy each push."
     yield ShellStep(first.host, "\n".join(lines), purpose=purpose)
     yield from hook_steps(first.host, first.repo)
-    config = (
-        f"Match localuser root user git host {first.public}\n  IdentityFile {_GIT_SSH_KEY}\n"
-        f"  UserKnownHostsFile /{ETC}/controller/known_hosts\n  StrictHostKeyChecking accept-new\n"
-    )
     yield ShellStep(
         first.host,
         f"install -d -m 700 /{ETC}/controller\n"
@@ -154,8 +153,35 @@ def bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
         f"{LIST_SSH_KEYS} {_GIT_SSH_KEY}.pub | while read -r key; do\n"
         f"  grep -qsF \"$key\" {_AUTHORIZED_KEYS} || printf '%s %s\\n' '{_OPERATOR_KEY_OPTIONS}' \"$key\"\n"
         f"done | {_AS_GIT} tee -a {_AUTHORIZED_KEYS}",
-        config.encode,
+        _ssh_config(first).encode,
         "Give push access to your SSH keys and to the machine itself.",
+    )
+
+
+def _ssh_config(first: FirstMachine) -> str:
+    return (
+        f"Match localuser root user git host {first.public},{_LOOPBACK}\n  IdentityFile {_GIT_SSH_KEY}\n"
+        f"  UserKnownHostsFile /{ETC}/controller/known_hosts\n  StrictHostKeyChecking accept-new\n"
+    )
+
+
+def loopback_step(first: FirstMachine) -> ShellStep:
+    """Return the step that points the enrolled git host at itself, if its sshd listens on loopback.
+
+    NAT and firewalls often keep a machine from reaching its public address, and may forward another port.
+    """
+    url = f"ssh://git@{_LOOPBACK}:$port{first.repo}"
+    return ShellStep(
+        first.host,
+        f"cat > {SSH_CONFIG}\n"
+        f"for port in $(sshd -T | sed -n 's/^port //p') {first.port}; do\n"
+        f"  ssh-keyscan -t ed25519 -p $port {_LOOPBACK} | cut -d' ' -f3 | grep -qFf - /etc/ssh/*.pub "
+        "|| continue\n"
+        f'  sed -Ei "s,^(origin|mailbox):.*{first.repo}.*,\\1: {url}," /{NODE_FILE}\n'
+        "  break\n"
+        "done",
+        _ssh_config(first).encode,
+        "Let the machine reach its own git repository without using its public address.",
     )
 
 
@@ -204,8 +230,8 @@ def _mesh_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
 
 def remote_url(first: FirstMachine) -> str:
     """Return the clone's origin URL, with the SSH alias so that the user's SSH configuration applies."""
-    name = first.host.rpartition("@")[2]
-    return first.origin if first.host == HERE or ":" in name else f"ssh://git@{name}{first.repo}"
+    name = _LOOPBACK if first.host == HERE else first.host.rpartition("@")[2]
+    return first.origin if ":" in name else f"ssh://git@{name}{first.repo}"
 
 
 def _enrol_steps(first: FirstMachine) -> Iterator[ShellStep]:

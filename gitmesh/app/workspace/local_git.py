@@ -15,6 +15,11 @@ def clone_origin_url(folder: Path) -> str | None:
     return git_output(folder, "remote", "get-url", "origin")
 
 
+def mailbox_url(folder: Path, origin: str, mailbox: str) -> str:
+    """Return a mesh's mailbox. If that is its origin, use the clone's URL, which may be an SSH alias."""
+    return (clone_origin_url(folder) or origin) if mailbox == origin else mailbox
+
+
 def remember_host(folder: Path, key: str, host: str) -> None:
     """Store the SSH host of the node that signs with `key` in the clone's git configuration.
 

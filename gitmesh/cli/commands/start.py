@@ -117,7 +117,7 @@ def _print_plan(first: FirstMachine, survey: Survey) -> None:
         f"{first.public} will be the node `{first.node}`, with:",
         *([f"  the packages {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
         *([f"  this version of gitmesh, in {VENV}"] if survey.needs_gitmesh() else []),
-        f"  a `git` account and {first.repo}, to which the root user's SSH keys can push",
+        f"  a `git` account and {first.repo}, to which the login user's SSH keys can push",
         "  the vault (which generates passwords), PostgreSQL, and Caddy on ports 80 and 443",
         f"On this machine, the mesh repository is {first.folder} and its two keys are in {first.keys}.",
     ]

@@ -1,0 +1,71 @@
+"""How the SSH runner classifies the failures of real OpenSSH. tests/lab/test_cloud_image.py covers sudo."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.ssh import LoginRejectedError, SshError, UnreachableError, run_as_root
+from tests.real import require
+from tests.repo.sshd import keypair, serve
+
+pytestmark = [pytest.mark.integration, pytest.mark.real]
+_CONFIG = """\
+Host closed
+  Port {closed}
+Host unknown-host-key
+  HostKeyAlias other
+Host stranger forced
+  IdentityFile {folder}/%n
+Host * !stranger !forced
+  IdentityFile {folder}/operator
+Host *
+  HostName 127.0.0.1
+  Port {port}
+  UserKnownHostsFile {folder}/known_hosts
+  BatchMode yes
+"""
+
+
+@pytest.fixture
+def options(tmp_path: Path) -> Iterator[tuple[str, ...]]:
+    with (
+        serve(tmp_path, {"forced": "echo Log in as admin; echo; exit 142;"}) as server,
+        socket.socket() as closed,
+    ):
+        closed.bind(("127.0.0.1", 0))
+        with (tmp_path / "authorized_keys").open("a") as keys:
+            print(keypair(tmp_path, "operator"), file=keys)
+        config = tmp_path / "config"
+        config.write_text(_CONFIG.format(folder=tmp_path, port=server.port, closed=closed.getsockname()[1]))
+        yield "-F", str(config), "-o", "ControlPath=none"
+
+
+@pytest.mark.parametrize("jump", ["", "jump"])
+@pytest.mark.parametrize(
+    ("host", "error", "reason"),
+    [
+        ("closed", UnreachableError, "Connection refused"),
+        ("stranger", LoginRejectedError, "Permission denied"),
+        ("unknown-host-key", LoginRejectedError, "Host key"),
+        ("forced", LoginRejectedError, "Log in as admin"),
+    ],
+)
+def test_failed_login(
+    options: tuple[str, ...], jump: str, host: str, error: type[SshError], reason: str
+) -> None:
+    with pytest.raises(error) as caught:
+        run_as_root(Route(host, jump), ["true"], options=options)
+    assert reason in caught.value.reason
+
+
+def test_failed_program_is_not_a_failed_login(options: tuple[str, ...]) -> None:
+    require(os.geteuid() == 0, "other users would need sudo")
+    message = b"Permission denied (publickey).\n"
+    done = run_as_root(Route("node", "jump"), ["sh", "-c", "cat >&2; exit 1"], message, options=options)
+    assert (done.returncode, done.stderr) == (1, message)
