@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import getpass
-import shlex
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -14,14 +13,14 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.next_root import load_signer
-from gitmesh.app.nodes.access import HERE, Route, route_to
+from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.install import Obstacle, installation_steps, machine_obstacles, refuse_obstacles
 from gitmesh.app.nodes.preflight import FirstMachine, machine_conflicts, ssh_address, survey_first_node
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.nodes.shell_steps import StepCallback, run_steps
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
+from gitmesh.app.recover.old_nodes import is_gone
 from gitmesh.app.recover.roles import CONTROLLER, GIT
 from gitmesh.app.start import check_formats
 from gitmesh.app.workspace.arguments import check_node_exists
@@ -30,7 +29,6 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.backup.restic import BackupError, BackupStorage
-from gitmesh.host.node.installation import NODE_FILE
 from gitmesh.repo.git.objects import read_files
 from gitmesh.trust.keys import AgeKey, read_key
 from gitmesh.trust.sshsig import raw_key
@@ -58,7 +56,7 @@ class RecoverOptions(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if self.host == HERE:
             raise UsageError(
-                "HOST must be root@ADDRESS\nrun this on your own computer, which has the root key"
+                "HOST must be USER@ADDRESS\nrun this on your own computer, which has the root key"
             )
         check_formats({"HOST": self.host, "--public": self.public, "--address": self.address})
 
@@ -83,6 +81,8 @@ class RecoveryPlan(Struct, kw_only=True):
     survivors: tuple[str, ...]
     services: tuple[LostService, ...]
     origin_name: str = "origin"
+    unverified: tuple[str, ...] = ()
+    """The lost nodes at whose address a machine responded, but rejected the login."""
     done: list[str] = []
     commit: str = ""
     """The latest commit of this recovery, which leaves main when it is proposed."""
@@ -217,7 +217,7 @@ def _plan(
         )
     for name in (*lost, node):
         check_node_exists(mesh, name)
-        _refuse_if_running(checkout, name, route_to(name, checkout.folder))
+    unverified = tuple(name for name in (*lost, node) if not is_gone(checkout, name, options.host))
     store = read_files(checkout.folder / ".git", OperatorClone(checkout.folder).git("rev-parse", BACKUP))
     services = plan_lost_services(
         checkout, node, lost, lambda id_: reader.newest_point(store, checkout.record, id_)
@@ -242,6 +242,7 @@ def _plan(
         survivors=survivors,
         services=(*services, *added),
         origin_name=origin,
+        unverified=unverified,
     )
 
 
@@ -253,18 +254,3 @@ def _origin_name(checkout: Checkout) -> str:
 def _git_node(checkout: Checkout) -> str:
     """Return the node that hosts origin, or "". The seat may still be held after a migration to a forge."""
     return "" if checkout.mesh.forge else node_of(checkout.resolve()[0].holders.get(GIT, ""))
-
-
-def is_node_script(checkout: Checkout, name: str) -> str:
-    """Return shell lines that fail unless the machine is enrolled as this mesh's node `name`."""
-    patterns = (f"^node: ['\"]?{name}['\"]?$", first_root_digest(checkout.folder))
-    return "\n".join(f"grep -qE {shlex.quote(each)} /{NODE_FILE}" for each in patterns)
-
-
-def _refuse_if_running(checkout: Checkout, name: str, route: Route) -> None:
-    """Raise `RefusedError` if a lost node responds, because its services would then run twice."""
-    try:
-        ShellStep(route.host, is_node_script(checkout, name)).run()
-    except CommandError:
-        return
-    raise RefusedError(f"{name} is still running at {route.host}\nshut that machine down permanently first")

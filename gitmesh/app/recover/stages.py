@@ -16,16 +16,17 @@ from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.keys.role_edits import replace_controller_key
 from gitmesh.app.log import warn
 from gitmesh.app.nodes import start_steps
-from gitmesh.app.nodes.access import route_to
 from gitmesh.app.nodes.await_restore import await_restore
 from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.nodes.remote_genesis import generate_remote_keys
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
-from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan, is_node_script
+from gitmesh.app.recover.old_nodes import find_node
+from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan
 from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder, host_git, take_seat
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
@@ -172,7 +173,8 @@ class MeshRecovery(Struct, frozen=True):
     def _restore_vault(self) -> None:
         plan, checkout = self.plan, self._open()
         if plan.hosts_git:
-            self._run(start_steps.authorize_node_step(plan.machine(checkout)))
+            first = plan.machine(checkout)
+            self._run(start_steps.authorize_node_step(first), start_steps.loopback_step(first))
         for node in (plan.node, *plan.lost):
             for line in update_node_keys(self.folder, node):
                 warn(line)
@@ -216,14 +218,17 @@ class MeshRecovery(Struct, frozen=True):
         known_as = plan.public if plan.port == "22" else f"[{plan.public}]:{plan.port}"
         expression = rf"s,^(origin|mailbox):.*,\1: '{checkout.mesh.origin}',"
         script = (
-            f"{is_node_script(checkout, node)}\n"
             f"ssh-keygen -f /{ETC}/known_hosts -R {shlex.quote(known_as)} || true\n"
             f'flock /{HOME} sed -Ei "{expression}" /{NODE_FILE}'
         )
         try:
-            self._run(ShellStep(route_to(node, self.folder).host, script, purpose=f"Reconnect {node}."))
-        except CommandError:
-            warn(f"warning: could not reconnect {node}\n  run the commands above on it as root")
+            route = find_node(checkout, node, plan.host)
+            self._run(ShellStep(route, script, purpose=f"Reconnect {node}."))
+        except CommandError as error:
+            warn(f"warning: could not reconnect {node}: {error.message}\nrun this on it as root:\n{script}")
+            return
+        if not route.jump and (keys := checkout.mesh.nodes[node].keys):
+            remember_host(self.folder, keys.sign, route.host)
 
     def _push(self, subject: str) -> None:
         clone = OperatorClone(self.folder)

@@ -7,14 +7,18 @@ import re
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh import LoginRejectedError, UnreachableError
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
+from gitmesh.app.recover.old_nodes import is_gone
 from gitmesh.app.recover.plan import RecoverOptions, _clone_backup, _plan
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import Point
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.mesh_repository import open_with, password_repository, unseal_passwords
@@ -134,7 +138,7 @@ def test_origin_is_replaced_only_if_unreachable_and_declared_lost(
 
 def test_running_node_is_found_after_a_move_to_a_forge(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def run(step: ShellStep) -> str:
-        assert step.place == "root@old.invalid"
+        assert step.route == access.Route("root@old.invalid")
         return ""
 
     def unknown_host(*_: object) -> None:
@@ -152,6 +156,50 @@ def test_running_node_is_found_after_a_move_to_a_forge(world: World, monkeypatch
     reader = BackupReader(BackupStorage(URL, Secret("")), Path())
     with pytest.raises(RefusedError, match=r"old\.invalid"):
         _plan(options, open_mesh(world.mesh), reader, 0, ("new.invalid", "22"))
+
+
+@pytest.mark.parametrize(
+    ("root", "admin", "expected"),
+    [
+        (UnreachableError, None, "off"),
+        (LoginRejectedError, None, "running"),
+        (LoginRejectedError, LoginRejectedError, "unverified"),
+    ],
+)
+def test_lost_node_is_checked_through_its_jump_host(
+    world: World, monkeypatch: pytest.MonkeyPatch, root: type, admin: type | None, expected: str
+) -> None:
+    def run(step: ShellStep) -> str:
+        assert step.route.jump == "jump.invalid"
+        if error := {"root@old.invalid": root, "admin@old.invalid": admin}[step.route.host]:
+            raise error("", "", "")
+        return ""
+
+    monkeypatch.setattr(ShellStep, "run", run)
+    route = access.Route("root@old.invalid", "jump.invalid")
+    monkeypatch.setattr("gitmesh.app.recover.old_nodes.route_in", lambda *_: route)
+    try:
+        found = "off" if is_gone(open_mesh(world.mesh), "delphi", "admin@new.invalid") else "unverified"
+    except RefusedError:
+        found = "running"
+    assert found == expected
+
+
+def test_yes_does_not_confirm_an_unverified_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def prepare(options, storage, on_step, confirm) -> None:
+        reader = BackupReader(storage, Path())
+        confirm(world.mesh, _plan(options, open_mesh(world.mesh), reader, 0, ("new.invalid", "22")))
+        pytest.fail("the recovery was confirmed")
+
+    monkeypatch.setattr("gitmesh.app.recover.plan.prepare_recovery", prepare)
+    monkeypatch.setattr("gitmesh.app.recover.plan.is_gone", lambda *_: False)
+    monkeypatch.setattr("gitmesh.app.recover.plan.plan_lost_services", lambda *_: ())
+    monkeypatch.setattr("gitmesh.app.backup.storage.read_credential", lambda *_: Secret(""))
+    git(world.mesh, "update-ref", BACKUP, "HEAD")
+    unread = world.mesh / "mesh.yaml"
+    options = [f"--key={unread}", f"--recovery-key={unread}", "--address=10.0.0.1", "--yes"]
+    done = CliRunner().invoke(cli, ["recover", URL, "root@new.invalid", *options])
+    assert done.exit_code == RefusedError.exit_code and "delphi may" in done.output, done.output
 
 
 def private_keys(folder: Path) -> dict[Path, set[bytes]]:

@@ -62,10 +62,10 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
 
     monkeypatch.setattr(ShellStep, "run", run)
     monkeypatch.setattr(FirstMachine, "origin", open_mesh(world.mesh).mesh.origin)
-    monkeypatch.setattr(planning, "route_to", lambda *_: None)
-    monkeypatch.setattr(planning, "_refuse_if_running", lambda *_: None)
+    monkeypatch.setattr(planning, "is_gone", lambda *_: True)
     monkeypatch.setattr(BackupReader, "newest_point", lambda *_: Point(generation=1, time=1, id="12345678"))
     monkeypatch.setattr(BackupJob, "due_times", lambda _: {})
+    monkeypatch.setattr(remote_enrol, "_check_reaches_origin", lambda *_: None)
     monkeypatch.setattr(remote_enrol, "install_if_missing", lambda *_: None)
     monkeypatch.setattr(
         remote_enrol, "_run_enrol", lambda _, words, token: command(words, token.text.reveal()).encode()

@@ -1,0 +1,56 @@
+"""Find the machines of a mesh that is being recovered, from a clone that has never logged in to them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.access import Route, route_in, ssh_settings
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh import LoginRejectedError
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.host.node.installation import NODE_FILE
+
+_ROOT_LOGIN = re.compile(r"^(ssh://)?root@")
+
+
+def find_node(checkout: Checkout, name: str, new_host: str) -> Route:
+    """Return a working route to the node. Raises `SshError`, or `CommandError` if another machine responds.
+
+    The mesh does not store login names, so if root is rejected, try the user of `new_host`.
+    """
+    patterns = (f"^node: ['\"]?{name}['\"]?$", first_root_digest(checkout.folder))
+    is_node = "\n".join(f"grep -qE {shlex.quote(each)} /{NODE_FILE}" for each in patterns)
+    route = route_in(checkout, name)
+    try:
+        ShellStep(route, is_node).run()
+    except LoginRejectedError:
+        user = ssh_settings(new_host).get("user", "root")
+        as_user = Route(_with_user(route.host, user), _with_user(route.jump, user))
+        if as_user == route:
+            raise
+        ShellStep(as_user, is_node).run()
+        return as_user
+    return route
+
+
+def _with_user(host: str, user: str) -> str:
+    return host.replace("root@", f"{user}@", 1) if _ROOT_LOGIN.match(host) else host
+
+
+def is_gone(checkout: Checkout, name: str, new_host: str) -> bool:
+    """Return whether a lost node's address is silent or belongs to another machine. Warn if that is unknown.
+
+    Raises `RefusedError` if the node responds, because its services would then run twice.
+    """
+    try:
+        route = find_node(checkout, name, new_host)
+    except LoginRejectedError as error:
+        warn(f"warning: {name} may still be running, because an SSH server responded\n  {error.message}")
+        return False
+    except CommandError:
+        return True
+    raise RefusedError(f"{name} is still running at {route.host}\nshut that machine down permanently first")
