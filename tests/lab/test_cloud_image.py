@@ -1,7 +1,8 @@
 """Run the quick start on a server that is set up like a cloud image.
 
 Root cannot log in, and `admin` has sudo. The server is behind 1:1 NAT, and its SSH is open only to the
-operator's jump host, on a forwarded port. The tests share state and run in order.
+operator's jump host, on a forwarded port. Like many Ubuntu servers, it runs ufw and systemd-resolved.
+The laptop has no skopeo. The tests share state and run in order.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import pytest
 from tests.lab.debian import install_packages
 from tests.lab.lab import Lab
 from tests.lab.network import FAR, WORLD
+from tests.lab.registry import REGISTRY_ADDRESS
 from tests.lab.test_quick_start import LAPTOP, SERVER, SITE, boot_machines, password_in, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -38,6 +40,20 @@ for user in admin guarded; do
 done
 printf '%s\\n' 'admin ALL=(ALL) NOPASSWD: ALL' 'guarded ALL=(ALL) ALL' > /etc/sudoers.d/cloud
 sed -i 's/^/command="echo Log in as admin; echo; exit 142" /' /root/.ssh/authorized_keys
+"""
+_LIKE_UBUNTU = """\
+set -e
+systemctl start dbus systemd-resolved
+ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
+sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw
+ufw logging off
+ufw allow 22/tcp
+ufw --force enable
+"""
+# Most bundled modules have no digest and are not copied into a new mesh. Make Gitea one of them.
+_UNPIN_GITEA = """\
+sed -i 's/@sha256:[0-9a-f]*//' ~/modules/gitea/module.yaml &&
+git rm -rq modules/gitea && git commit -qm 'Remove the module' && git push -q
 """
 _NAT = f"""\
 set -e
@@ -63,7 +79,9 @@ until test -e /run/apt-locked; do sleep 1; done
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     with boot_machines(tmp_path_factory.mktemp("lab") / "machines", [OUTSIDER]) as made:
-        install_packages(made[SERVER], "sudo")
+        install_packages(made[SERVER], "sudo", "ufw", "systemd-resolved")
+        made[SERVER].shell(_LIKE_UBUNTU)
+        made[LAPTOP].shell('mount --bind /dev/null "$(command -v skopeo)"')
         made[SERVER].shell(_USERS)
         made.network.enclosure.run("sh", "-c", _NAT)
         (made[LAPTOP].home / ".ssh/config").write_text(_SSH_CONFIG)
@@ -87,10 +105,25 @@ def test_unusable_login_is_refused_before_any_change(booted: Lab, user: str, adv
 def test_start_and_add_lead_to_an_https_site(booted: Lab) -> None:
     booted[SERVER].shell(_LOCK_APT)
     run_on_laptop(booted, START)
+    in_clone(booted, _UNPIN_GITEA)
     password = password_in(in_clone(booted, "gitmesh add gitea --yes"))
     user = in_clone(booted, f"curl -fsS -u admin:{shlex.quote(password)} https://{SITE}/api/v1/user")
     assert json.loads(user)["is_admin"]
     assert not booted[SERVER].shell("find /home/admin -user root")
+
+
+def test_image_was_pinned_without_local_skopeo(booted: Lab) -> None:
+    booted[LAPTOP].shell("! skopeo --version")
+    assert "@sha256:" in in_clone(booted, "git show HEAD:modules/gitea/module.yaml | grep image:")
+
+
+def test_container_connects_through_systemd_resolved_and_ufw(booted: Lab) -> None:
+    address, _, port = REGISTRY_ADDRESS.partition(":")
+    # The container copied /etc/hosts when it started, so only systemd-resolved knows this name.
+    booted[SERVER].shell(f"echo {address} late.example.org >> /etc/hosts")
+    request = f"curl -fsS --retry 3 --retry-all-errors http://late.example.org:{port}/v2/"
+    booted[SERVER].shell(f"podman exec example.gitea.gitea {request}")
+    assert {"-P INPUT DROP", "-P FORWARD DROP"} <= set(booted[SERVER].shell("iptables -S").splitlines())
 
 
 def test_logs_and_exec_use_sudo(booted: Lab) -> None:
