@@ -10,8 +10,12 @@ import pytest
 from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.install import PACKAGES, Survey
 from gitmesh.app.nodes.preflight import PLATFORMS_DOC
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.cli.output.node_setup import offer_ufw_rules
+from gitmesh.repo.load.commit import load
 from tests.cli.commands.test_start import Laptop, laptop, running_node_facts
 from tests.real import require
+from tests.test_template import template
 
 __all__ = ["laptop"]
 pytestmark = pytest.mark.integration
@@ -90,3 +94,19 @@ def test_survey_finds_versions_before_the_first_apt_update(
     survey = Survey.of(HERE)
     assert (survey.one("version-git"), survey.one("version-podman")) == ("1:2.34", "3.4.4")
     assert set(PACKAGES) - set(survey.all("unavailable")) == {"git", "podman"}
+
+
+@pytest.mark.parametrize(
+    ("status", "yes", "is_changed"),
+    [("active", True, True), ("active", False, False), ("inactive", True, False)],
+)
+def test_further_node_gets_ufw_rules_only_with_consent(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, status: str, yes: bool, is_changed: bool
+) -> None:
+    log = tmp_path / "log"
+    programs = f'ufw() {{ echo "$*" >> {log}; echo "Status: {status}"; }}; sed() {{ :; }}\n'
+    run = ShellStep.run
+    monkeypatch.setattr(ShellStep, "run", lambda step: run(ShellStep(tmp_path, programs + step.script)))
+    mesh, _ = load(template() | {"nodes/far.yaml": b"address: 10.213.0.2\nwireguard: {endpoint: 'far:4500'}"})
+    offer_ufw_rules("root@far", mesh.nodes["far"], yes=yes)
+    assert ("allow 4500/udp" in log.read_text()) == is_changed
