@@ -9,7 +9,7 @@ origin: ssh://git@git.example.org/hellas.git
 mailbox: ssh://git@git.example.org/hellas.git
 deploy: {branch: deploy}
 
-# The gitmesh release that the nodes run. Raise it after an upgrade to enable the new release's features.
+# The gitmesh release that the nodes run. `gitmesh upgrade` raises it, which enables the new release's features.
 gitmesh: '0.4.0'
 
 domain: example.org

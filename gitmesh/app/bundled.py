@@ -154,7 +154,7 @@ def superseded_image_notes(checkout: Checkout, modules: Iterable[str]) -> Iterat
         superseded = _image_tags(release_files(origin), main) - _image_tags(release_files(), main)
         fix = f"gitmesh catalogue update {name}"
         if not reads_current_definitions(checkout.mesh):
-            fix = f"upgrade the mesh (docs/how-to/upgrade.md), then run: {fix}"
+            fix = f"gitmesh upgrade && {fix}"
         for image in sorted(superseded & _image_tags(checkout.files, main)):
             yield f"warning: {image} is outdated and may have known vulnerabilities; to replace it: {fix}"
 
@@ -194,7 +194,7 @@ def prepare_bundled_update(checkout: Checkout, name: str | None, *, truncate: bo
     if changes and not reads_current_definitions(checkout.mesh):
         warn(
             f"older releases may reject these files\n"
-            f"first deploy `gitmesh: '{__version__}'` in mesh.yaml (docs/how-to/upgrade.md)"
+            f"first deploy `gitmesh: '{__version__}'` in mesh.yaml by running `gitmesh upgrade`"
         )
     after = checkout.with_files(changes)
     refusals, planned = evaluate_change(checkout, after, tuple(changes))

@@ -73,6 +73,7 @@ COMMANDS = {
     },
     "Nodes and trust": {
         "node": "gitmesh.cli.commands.node:node",
+        "upgrade": "gitmesh.cli.commands.upgrade:upgrade",
         "trust": "gitmesh.cli.commands.trust:trust",
         "genesis": "gitmesh.cli.commands.genesis:genesis",
     },
@@ -115,6 +116,7 @@ KEEP_PRIVATE = frozenset(
         "restart",
         "backup",
         "node",
+        "upgrade",
     )
 )
 """The commands that handle private keys or secrets, and therefore protect their memory (C10)."""
@@ -130,10 +132,6 @@ _SECRETS = (
     ("to read a secret", "gitmesh reveal SECRET --now"),
     ("to replace a generated secret", "gitmesh rotate SECRET"),
 )
-_UPGRADE = (
-    ("to update container images", "gitmesh image update"),
-    ("to upgrade gitmesh", "see docs/how-to/upgrade.md"),
-)
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "delete": [_REMOVE],
     "env": [("to set an environment variable", "gitmesh set MODULE@NODE env.NAME VALUE")],
@@ -148,8 +146,10 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "secrets": _SECRETS,
     "shell": [("to open a shell in a container", "gitmesh exec NAME")],
     "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
-    "update": _UPGRADE,
-    "upgrade": _UPGRADE,
+    "update": [
+        ("to update container images", "gitmesh image update"),
+        ("to upgrade gitmesh", "gitmesh upgrade"),
+    ],
     "version": [("to print the version", "gitmesh --version")],
 }
 """Tasks and how to do them, for command names from other tools. The closest spelling would mislead."""

@@ -44,7 +44,7 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
         ("uninstall", "gitmesh leave"),
         ("secret set", "gitmesh hand"),
         ("rollback", "git revert"),
-        ("upgrade", "gitmesh image update"),
+        ("update", "gitmesh image update"),
         ("remove", "gitmesh unassign"),
         ("help uninstall", "gitmesh leave"),
         ("help chekc", "did you mean `check`"),

@@ -209,7 +209,7 @@ def test_each_section_is_run() -> None:
     assert SECTIONS.keys() - RECIPE_CHECKS.keys() - {CHANGE, VAULT, ALL_RESTORED, *RECIPE_TESTS} == {
         "Recover a key that was replaced by mistake",
         "Add an application",
-        "Upgrade gitmesh",
+        "Upgrade manually",
         "Restore a tar archive of the first node",
         "Recover with plain restic",
         "Restore the first node",

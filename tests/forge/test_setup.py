@@ -13,15 +13,18 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import Result
 
 from gitmesh.app.ci import files as ci_files
 from gitmesh.app.forge_setup import history, run
+from gitmesh.app.nodes import access
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.core.declare import declarations
+from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.remotes import key_roles
 from gitmesh.deploy.run import Controller
 from gitmesh.forge.base import Forge
@@ -274,3 +277,49 @@ def test_new_mesh_adds_and_revokes_nodes(operator: Operator, monkeypatch: pytest
         assert remote_refs(url, access=world.installed("delphi").access())
         with pytest.raises(RemoteError):
             remote_refs(url, access=access)
+
+
+@pytest.mark.system
+def test_upgrade_resumes_and_proposes_one_pull_request(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The node has no SSH server, but already reports this version."""
+    world, old_wheel, new_wheel = operator.world, "gitmesh-0.3.0-py3-none-any.whl", ci_files.WHEEL
+    world.edit("mesh.yaml", ["gitmesh"], "0.3.0")
+    operator.start("delphi")
+    with monkeypatch.context() as patch:
+        patch.setattr(ci_files, "WHEEL", old_wheel)
+        for _ in range(3):
+            operator.run(
+                "forge", "setup", operator.forge.url, "--ssh-key", world.folder / "id.pub", "--wait=0"
+            )
+            gitmesh("deploy", "--root", world.root("delphi"))
+            operator.on_node("delphi", "pull")
+        operator.setup(0)
+    monkeypatch.setattr(access, "_direct_host", lambda *_: "closed")
+    with (world.folder / "ssh_config").open("a") as config:
+        config.write("Host closed\n  ProxyCommand false\n")
+
+    def upgrade(code: int) -> Any:
+        done = operator.run("upgrade", "--yes", "--wait=1", "--format=json")
+        assert done.exit_code == code, (done.output, done.exception)
+        return validated_json("upgraded", done)
+
+    before = git(world.mesh, "rev-parse", "HEAD")
+    for interrupted in ("workspace.operator_clone.OperatorClone.commit", "upgrade.run.push_or_propose"):
+        with monkeypatch.context() as patch:
+            patch.setattr(f"gitmesh.app.{interrupted}", step := Mock(side_effect=KeyboardInterrupt))
+            done = operator.run("upgrade", "--yes")
+            assert step.called, done.output
+    assert upgrade(75)["pull_request"] == upgrade(75)["pull_request"]
+    changed = git(world.mesh, "diff", "--name-status", "--no-renames", before, operator.merge())
+    assert changed.splitlines() == [
+        f"D\t.gitea/{old_wheel}",
+        f"A\t.gitea/{new_wheel}",
+        "M\t.gitea/requirements.txt",
+        "M\tmesh.yaml",
+    ]
+    for command in ("deploy", "deploy", "pull"):
+        operator.on_node("delphi", command)
+    result = upgrade(0)
+    assert (result["files"], result["formats"]) == ([], FORMAT_RELEASES[-1])

@@ -203,7 +203,7 @@ def test_upgrade_reinstalls_gitmesh_and_commits_no_user_edits(booted: Lab) -> No
     job = "example.gitmesh-controller.deploy.job.service"
     booted[SERVER].shell(f"cd {VENV}/bin && mv gitmesh away && ! systemctl start {job} && mv away gitmesh")
     output = run_on_laptop(
-        booted, f"echo mine >> example/README.md; {unattended_recipe('Upgrade gitmesh')}"
+        booted, f"echo mine >> example/README.md; {unattended_recipe('Upgrade manually')}"
     ).said
     assert "each push to main is deployed" in output and "gitmesh add gitea" not in output
     assert not booted[SERVER].shell(f"grep -l '# of old' {hook} {source}", check=False)

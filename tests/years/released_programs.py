@@ -8,10 +8,27 @@ import sys
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.real import PROJECT, require
+from tests.wheel import uv
 
 REVISIONS = {"0.1.0": "29ae010", "0.2.0": "6998c264", "0.3.0": "dae95ed7"}
+
+
+def install_release(release: str, target: Path) -> None:
+    """Install a release into a folder for PYTHONPATH, with the metadata that it needs to set up nodes."""
+    with TemporaryDirectory() as source:
+        _extract_source(release, Path(source))
+        options = ("--offline", "--no-cache", "--no-deps", "--no-build-isolation", "--python", sys.executable)
+        uv("pip", "install", *options, "--target", target, source)
+
+
+def _extract_source(release: str, folder: Path, *paths: str) -> None:
+    require(find_spec("ryaml"), "releases before 0.4.0 need ryaml")
+    archive = subprocess.run(["git", "archive", REVISIONS[release], *paths], cwd=PROJECT, capture_output=True)
+    require(archive.returncode == 0, f"this clone lacks release {release} (git fetch --unshallow)")
+    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
 
 
 @dataclass(frozen=True)
@@ -22,11 +39,7 @@ class ReleasedProgram:
 
     @classmethod
     def extract(cls, release: str, folder: Path) -> ReleasedProgram:
-        require(find_spec("ryaml"), "releases before 0.4.0 need ryaml")
-        command = ["git", "archive", REVISIONS[release], "gitmesh", "schemas", "mesh-repo-template"]
-        archive = subprocess.run(command, cwd=PROJECT, capture_output=True)
-        require(archive.returncode == 0, f"this clone lacks release {release} (git fetch --unshallow)")
-        subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+        _extract_source(release, folder, "gitmesh", "schemas", "mesh-repo-template")
         program = cls(folder)
         assert program.run("--version").stdout.split() == ["gitmesh", release]
         return program

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import fnmatch
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
+from gitmesh.app.workspace.local_git import committed_text, git_output
+from gitmesh.repo.git.run import query_git
 
 TEMPLATES = Path(__file__).parent / "templates"
 _CHECK_TEMPLATES = {
@@ -51,12 +54,35 @@ def ci_files(kind: str, *, deploy: bool = False) -> CiFiles:
     templates = {f".{kind}/check.sh": "check.sh"} | _CHECK_TEMPLATES[kind]
     templates |= _DEPLOY_TEMPLATES[kind] if deploy else {}
     files = {path: _render_template(name, kind) for path, name in templates.items()}
-    wheel_path = f".{kind}/{WHEEL}"
-    files[wheel_path] = build_wheel()
-    # GitHub workflows from 0.2.0 install this file too.
-    heading = b"# The gitmesh that CI installs. `gitmesh forge setup` updates this file.\n"
-    files[f".{kind}/requirements.txt"] = heading + build_requirements(wheel_path, files[wheel_path])
+    files |= _pinned_version(kind)
     return CiFiles(files, "check / check (pull_request)" if kind in ("gitea", "forgejo") else "check")
+
+
+def pinned_version_changes(folder: Path, revision: str) -> dict[str, bytes | None]:
+    """Return the changes to `revision` that make CI install this gitmesh. None deletes a file.
+
+    The workflows are left alone, because operators edit them.
+    """
+    changes: dict[str, bytes | None] = {}
+    for kind in _CHECK_TEMPLATES:
+        if "gitmesh" not in committed_text(folder, revision, f".{kind}/requirements.txt"):
+            continue
+        paths = (git_output(folder, "ls-tree", "--name-only", revision, f".{kind}/") or "").splitlines()
+        wheels = fnmatch.filter(paths, f".{kind}/gitmesh-*.whl")
+        pinned = _pinned_version(kind)
+        changes |= {path: None for path in wheels if path not in pinned}
+        for path, content in pinned.items():
+            if query_git(folder, "cat-file", "blob", f"{revision}:{path}").stdout != content:
+                changes[path] = content
+    return changes
+
+
+def _pinned_version(kind: str) -> dict[str, bytes]:
+    """Return this gitmesh's wheel and the requirements file that installs it."""
+    wheel_path, wheel = f".{kind}/{WHEEL}", build_wheel()
+    # GitHub workflows from 0.2.0 install this file too.
+    heading = b"# The gitmesh that CI installs. `gitmesh upgrade` updates this file.\n"
+    return {wheel_path: wheel, f".{kind}/requirements.txt": heading + build_requirements(wheel_path, wheel)}
 
 
 def _render_template(name: str, kind: str) -> bytes:

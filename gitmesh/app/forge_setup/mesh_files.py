@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 from gitmesh.app.ci.files import CiFiles
 from gitmesh.app.errors import CommandError
@@ -36,9 +37,17 @@ def setup_changes(
             host_keys = [] if forge.awaits_creation else find_host_keys(origin)
             for key, value in {"kind": forge.kind, "url": forge.url, "host-keys": host_keys}.items():
                 blob = put_in_block(blob, "forge", key, value, None)
-    changes: dict[str, bytes | None] = dict.fromkeys(ci.replaced_wheels(folder))
-    for path, content in {**files, "mesh.yaml": blob}.items():
-        committed = query_git(folder, "cat-file", "blob", f"HEAD:{path}").stdout
+    return changes_to_commit(
+        folder, {**dict.fromkeys(ci.replaced_wheels(folder)), **files, "mesh.yaml": blob}
+    )
+
+
+def changes_to_commit(folder: Path, wanted: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
+    """Return the `wanted` files that differ from HEAD. Raise `CommandError` if the operator edited one."""
+    changes = {}
+    for path, content in wanted.items():
+        shown = query_git(folder, "cat-file", "blob", f"HEAD:{path}")
+        committed = None if shown.returncode else shown.stdout
         if committed != content:
             # An interrupted run may have written the file already.
             if (folder / path).exists() and (folder / path).read_bytes() not in (committed, content):
@@ -47,25 +56,27 @@ def setup_changes(
     return changes
 
 
-def commit_changes(clone: OperatorClone, changes: Mapping[str, bytes | None]) -> None:
+def commit_changes(
+    clone: OperatorClone, changes: Mapping[str, bytes | None], title: str = COMMIT_TITLE
+) -> None:
     with RootDir(clone.folder) as root:
         for path, content in changes.items():
             if content is None:
                 root.remove(path)
             else:
                 root.write(path, content, 0o644)
-    clone.commit(COMMIT_TITLE, changes)
+    clone.commit(title, changes)
 
 
-def push_or_propose(clone: OperatorClone) -> PushedBranch | None:
-    """Push the setup commit, if there is one. If main is protected, return its pull request."""
+def push_or_propose(clone: OperatorClone, title: str = COMMIT_TITLE) -> PushedBranch | None:
+    """Push the new commit, if there is one. If main is protected, return its pull request."""
     if not clone.unpushed():
         return None
     done = clone.run_git("push", "--quiet", "origin", "main")
     if done.returncode == 0:
         return None
     if PROTECTED.search(done.stderr):
-        return propose_commits(clone, COMMIT_TITLE)
+        return propose_commits(clone, title)
     clone.git("reset", "--quiet", "--keep", "origin/main")  # the next run commits on the latest main
     raise CommandError(f"the push to origin failed:\n{format_git_output(done)}")
 

@@ -192,8 +192,8 @@ class _Setup(Struct):
         if not can_read(resolution.formats, V0_3):
             raise RefusedError(
                 f"nodes can switch to a forge only if the mesh uses the formats of gitmesh {V0_3}\n"
-                f"upgrade the nodes, then deploy a commit that only sets `gitmesh: '{V0_3}'` in mesh.yaml "
-                "(docs/how-to/upgrade.md)"
+                f"mesh.yaml needs `gitmesh: '{V0_3}'` or later",
+                "gitmesh upgrade",
             )
         controller = node_of(resolution.holders.get("mesh-controller", ""))
         if not controller and (old or not any((folder / each).exists() for each in _CI_CONTROLLERS)):

@@ -65,7 +65,7 @@ def setup(
     The token comes from GITMESH_FORGE_TOKEN, the forge's usual variable, or gh, glab or tea. It is not
     stored.
 
-    Run the command again to resume, to correct changed settings or to upgrade CI. URL then defaults to the
+    Run the command again to resume, to correct changed settings or to rewrite CI. URL then defaults to the
     mesh's forge. It exits with 75 if it is still waiting for a merge, a deployment or a node.
     """
     from gitmesh.app.forge_setup.run import SetupOptions, set_up_forge

@@ -59,8 +59,8 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
     Each command is printed as it runs. If ufw is enabled, offers to open the node's ports; --yes accepts.
 
-    Run the command again to resume after an interruption or `--undo`, to correct DOMAIN, or to upgrade
-    gitmesh. To replace a lost first node, use `gitmesh recover`.
+    Run the command again to resume after an interruption or `--undo`, or to correct DOMAIN. To install a new
+    version, use `gitmesh upgrade`. To replace a lost first node, use `gitmesh recover`.
     """
     options = StartOptions(domain=domain.lower().removesuffix("."), **settings)
     survey = inspect_machine(options)

@@ -1,0 +1,169 @@
+"""Inspect one node, install this gitmesh on it, and check its next report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh import __version__
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.nodes.access import route_in
+from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, installation_steps, machine_obstacles
+from gitmesh.app.nodes.mesh_status import fetch_with_reports, status_of
+from gitmesh.app.nodes.preflight import bare_repo
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.start_steps import SSH_CONFIG, hook_steps
+from gitmesh.app.nodes.waker import START_NEW_PULL
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
+from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.home import HOME
+from gitmesh.host.node.settings import SETTINGS_FILE
+
+_SETTLE_SECONDS = 240
+"""Longer than the grace periods after which a node reports a broken service or tunnel as failed."""
+_POLL_SECONDS = 5
+_MANUAL_GUIDE = "docs/how-to/upgrade.md#upgrade-manually"
+
+
+class Readiness(StrEnum):
+    """Whether a node runs this gitmesh, and if not, whether it can be upgraded (schemas/upgraded.json)."""
+
+    CURRENT = "current"
+    OUTDATED = "outdated"
+    UNREACHABLE = "unreachable"
+    BLOCKED = "blocked"
+
+
+class NodeHealth(Struct, frozen=True):
+    """The version in a node's signed report, or "" without one, and the node's conditions."""
+
+    version: str = ""
+    conditions: tuple[Condition, ...] = ()
+
+
+class InspectedNode(Struct, frozen=True):
+    """A node before its upgrade. It has a `survey` only if gitmesh can be installed on it."""
+
+    name: str
+    state: Readiness
+    version: str
+    survey: Survey | None = None
+    obstacles: tuple[Obstacle, ...] = ()
+
+
+def fetch_health(checkout: Checkout) -> dict[str, NodeHealth]:
+    """Return the health of each deployed node. Raises like `collect_status`."""
+    published = fetch_with_reports(checkout.folder, None)
+    reports = published.reports(published.nodes())
+    health = {}
+    for status in status_of(published, None).nodes:
+        if status.approved:
+            report = reports.get(status.node)
+            health[status.node] = NodeHealth(report.client if report else "", tuple(status.conditions))
+    return health
+
+
+def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> InspectedNode:
+    """Survey the node over SSH, changing nothing."""
+    route = route_in(checkout, name)
+    extra_facts = (
+        f"grep -qs '^releases:' /{SETTINGS_FILE} && echo 'releases automatic'\n"
+        # Only `start` writes this file. A repository that was set up manually may have custom hooks.
+        f"test -e {SSH_CONFIG} && test -d {bare_repo(checkout.mesh.name)} && echo 'hooks installed'\n"
+    )
+    try:
+        survey = Survey.of(route, extra_facts)
+    except CommandError as error:
+        obstacle = Obstacle(error.message, error.command or route.command_line)
+        return InspectedNode(name, Readiness.UNREACHABLE, health.version, obstacles=(obstacle,))
+
+    if obstacles := tuple(_find_obstacles(checkout, name, survey, health)):
+        return InspectedNode(name, Readiness.BLOCKED, health.version, obstacles=obstacles)
+
+    is_current = health.version == __version__ and not survey.needs_gitmesh() and not survey.all("lacks")
+    return InspectedNode(
+        name, Readiness.CURRENT if is_current else Readiness.OUTDATED, health.version, survey
+    )
+
+
+def _find_obstacles(checkout: Checkout, name: str, survey: Survey, health: NodeHealth) -> Iterator[Obstacle]:
+    if (survey.one("node"), survey.one("root")) != (name, first_root_digest(checkout.folder)):
+        yield Obstacle(
+            f"the machine at {survey.host} is not this mesh's node {name}",
+            f"add `Host {name}` with the node's HostName to ~/.ssh/config",
+        )
+        return
+    if survey.one("releases"):
+        yield Obstacle(
+            "the node installs releases automatically, so it follows the version in mesh.yaml",
+            f"remove `releases` from /{SETTINGS_FILE} on the node, or see {_MANUAL_GUIDE}",
+        )
+    if survey.all("gitmesh") and not survey.all("wheel"):
+        yield Obstacle(
+            f"{PROGRAM} was installed manually", f"run `rm {PROGRAM}` on the node, or see {_MANUAL_GUIDE}"
+        )
+    # A transfer's worker runs outside the pull's lock, so it would import modules of both versions.
+    if survey.release() and any(each.reason is Reason.TRANSFERRING for each in health.conditions):
+        yield Obstacle("the node is transferring data", "gitmesh status --watch")
+    yield from machine_obstacles(survey)
+
+
+def install_and_verify(
+    checkout: Checkout, name: str, survey: Survey, on_progress: Callable[[str], None]
+) -> None:
+    """Upgrade the node. Raise `CommandError` unless it then reports this version and no new problem."""
+    before = fetch_health(checkout).get(name)
+    for step in _upgrade_steps(checkout, survey):
+        if step.purpose:
+            on_progress(f"{name}: {step.purpose}")
+        step.run()
+    if before is None:  # the node cannot report until a deployment includes it
+        return
+
+    deadline = time.monotonic() + _SETTLE_SECONDS
+    while True:
+        after = fetch_health(checkout).get(name, NodeHealth())
+        problems = _new_problems(before, after)
+        if after.version == __version__ and not problems:
+            return
+        details = "; ".join(f"{each.subject} {each.message}" for each in problems)
+        if any(each.severity.needs_attention for each in problems):
+            raise CommandError(
+                f"{name} has new problems after its upgrade: {details}", f"gitmesh status {name}"
+            )
+        details = details or f"it has not reported gitmesh {__version__}"
+        if time.monotonic() >= deadline:
+            raise CommandError(
+                f"{name} is not ready after its upgrade: {details}", f"on {name}: journalctl -u {SERVICE}"
+            )
+        on_progress(f"{name}: waiting: {details}")
+        time.sleep(_POLL_SECONDS)
+
+
+def _upgrade_steps(checkout: Checkout, survey: Survey) -> Iterator[ShellStep]:
+    """Yield the steps. Those after the installation always run, because an interruption may skip them."""
+    # pip outlives an interrupted SSH connection, and holds this lock until it ends.
+    yield ShellStep(survey.route, f"flock /{HOME} true", purpose="Wait for any running pull.")
+    yield from installation_steps(survey)
+    if survey.one("hooks"):
+        yield from hook_steps(survey.route, bare_repo(checkout.mesh.name), "Update the git hooks.")
+    yield ShellStep(
+        survey.route,
+        # The node's report explains a failed pull.
+        f"gitmesh enrol --timer\n({START_NEW_PULL}) || true",
+        purpose="Update the systemd units, pull, and check the node's report.",
+    )
+
+
+def _new_problems(before: NodeHealth, after: NodeHealth) -> list[Condition]:
+    """Return the conditions that the upgrade may have caused. It may be the fix for the earlier ones."""
+    known = {each.key for each in before.conditions}
+    new = [each for each in after.conditions if each.key not in known]
+    return [
+        each for each in new if each.severity is not Severity.PAUSED and each.reason not in BACKUP_REASONS
+    ]

@@ -1,0 +1,130 @@
+"""Work out what an upgrade still has to do. Nothing is stored, so a repeated command resumes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh import __version__
+from gitmesh.app.ci.files import pinned_version_changes
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.forge_setup.mesh_files import changes_to_commit
+from gitmesh.app.log import warn
+from gitmesh.app.status import status_errors
+from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
+from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
+from gitmesh.core.model.ids import node_of
+from gitmesh.repo.yaml.edit import put
+from gitmesh.report.safe import safe
+
+COMMIT_TITLE = f"Upgrade gitmesh to {__version__}"
+_CENTRAL_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
+"""Their nodes write the documents that all others read, so they are upgraded last, in this order."""
+
+
+class UpgradePlan(Struct, frozen=True):
+    """The `nodes` in upgrade order, and the `files` to commit once all of them are ready."""
+
+    checkout: Checkout
+    nodes: list[InspectedNode]
+    is_whole_mesh: bool
+    files: list[str]
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self.files) or any(each.state is Readiness.OUTDATED for each in self.nodes)
+
+    @property
+    def left_behind(self) -> list[str]:
+        """Return the nodes that need this version but cannot get it."""
+        skipped = [each for each in self.nodes if each.obstacles]
+        if self.is_whole_mesh:  # a node that was upgraded in another way does not hold back the format
+            skipped = [each for each in skipped if each.version != __version__]
+        return [each.name for each in skipped]
+
+    def is_postponed(self, node: str) -> bool:
+        """Return whether this central node must wait for a node that precedes it."""
+        if not self.is_whole_mesh or node not in _central_nodes(self.checkout):
+            return False
+        order = [each.name for each in self.nodes]
+        return any(order.index(each) < order.index(node) for each in self.left_behind)
+
+
+def plan_upgrade(
+    repo: Path | None, names: Sequence[str], on_progress: Callable[[str], None], *, dry_run: bool
+) -> UpgradePlan:
+    """Inspect the nodes in `names`, or else the whole mesh. Raises `CommandError`."""
+    clone = OperatorClone(open_mesh(repo).folder)
+    will_commit = not names and not dry_run
+    checkout = fetch_main(clone, update_clone=will_commit)
+    files = []
+    if not names:
+        changes = release_changes(checkout)
+        if will_commit:  # refuse uncommitted edits before any node changes
+            changes_to_commit(clone.folder, changes)
+        files = sorted(changes)
+    for name in names:
+        if not require_node(checkout.mesh, name).is_member:
+            raise UsageError(f"`{name}` is revoked or has not enrolled", "gitmesh status")
+
+    with status_errors(repo):
+        health_by_node = fetch_health(checkout)
+    nodes = []
+    for name in _upgrade_order(checkout):
+        if names and name not in names:
+            continue
+        on_progress(f"inspecting {name}")
+        health = health_by_node.get(name, NodeHealth())
+        nodes.append(inspect_node(checkout, name, health))
+        for each in health.conditions:
+            if each.severity.needs_attention:
+                warn(safe(f"warning: existing problem: {each.subject} {each.message}"))
+    return UpgradePlan(checkout, nodes, not names, files)
+
+
+def fetch_main(clone: OperatorClone, *, update_clone: bool) -> Checkout:
+    """Return origin's current main. Raise `RefusedError` if this gitmesh would downgrade the mesh."""
+    if not update_clone:
+        clone.git("fetch", "--quiet", "origin", failed="cannot fetch from origin", fix="git fetch")
+    elif clone.branch() == "main":
+        clone.fast_forward(COMMIT_TITLE)
+    else:
+        raise CommandError("this clone is not on main", "git switch main")
+    checkout = open_mesh(clone.folder, "origin/main").require_settings()
+    if not can_read(__version__, checkout.mesh.gitmesh or FIRST_RELEASE):
+        raise RefusedError(
+            f"the mesh uses gitmesh {checkout.mesh.gitmesh}, which is newer than the local {__version__}",
+            "pipx install --force .  # in a clone of that gitmesh version",
+        )
+    return checkout
+
+
+def release_changes(main: Checkout) -> dict[str, bytes | None]:
+    """Return the edits that select this version in mesh.yaml and CI, or raise if they could not deploy."""
+    changes: dict[str, bytes | None] = {}
+    if main.mesh.gitmesh != __version__:
+        with edit_errors("mesh.yaml"):
+            changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
+    _, refusals = main.preview(changes).resolve()
+    if refusals:
+        raise RefusedError(f"main does not resolve with gitmesh {__version__}", "gitmesh check")
+    return changes | pinned_version_changes(main.folder, "origin/main")
+
+
+def _upgrade_order(checkout: Checkout) -> list[str]:
+    """Return the enrolled nodes by name, with the central nodes last."""
+    mesh = checkout.mesh
+    rank = {name: position for position, name in enumerate(_central_nodes(checkout), 1)}
+    members = [name for name, node in mesh.nodes.items() if node.is_member]
+    return sorted(members, key=lambda name: (rank.get(name, 0), name))
+
+
+def _central_nodes(checkout: Checkout) -> list[str]:
+    holders = checkout.record.holders
+    return [node_of(holders[seat]) for seat in _CENTRAL_SEATS if seat in holders]

@@ -1,0 +1,118 @@
+"""Carry out an upgrade plan: the nodes one at a time, then one commit, then its deployment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import StrEnum
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh import __version__
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.forge_setup.mesh_files import changes_to_commit, commit_changes, push_or_propose
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.waker import START_DEPLOY
+from gitmesh.app.status import status_errors
+from gitmesh.app.sync import Outcome, sync_mesh
+from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
+from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, fetch_main, release_changes
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.pull_requests import PushedBranch
+from gitmesh.core.model.format_versions import FORMAT_RELEASES
+from gitmesh.core.model.ids import node_of
+from gitmesh.report.wording import join_with_and
+
+
+class UpgradeOutcome(StrEnum):
+    """How an upgrade ended (schemas/upgraded.json)."""
+
+    PLANNED = "planned"
+    UPGRADED = "upgraded"
+    INCOMPLETE = "incomplete"
+    AWAITS_MERGE = "awaits-merge"
+    AWAITS_APPROVAL = "awaits-approval"
+    TIMED_OUT = "timed-out"
+    UNHEALTHY = "unhealthy"
+
+
+class UpgradeResult(Struct, frozen=True):
+    """The state after an upgrade. `formats` is the deployed format version, or None for the first one."""
+
+    outcome: UpgradeOutcome
+    nodes: list[InspectedNode]
+    formats: str | None
+    pull_request: PushedBranch | None = None
+
+
+_AFTER_SYNC = {
+    Outcome.HEALTHY: UpgradeOutcome.UPGRADED,
+    # Paused and unreachable nodes have reported this version, so they can read the deployment later.
+    Outcome.INCOMPLETE: UpgradeOutcome.UPGRADED,
+    Outcome.AWAITS_APPROVAL: UpgradeOutcome.AWAITS_APPROVAL,
+    Outcome.TIMED_OUT: UpgradeOutcome.TIMED_OUT,
+    Outcome.FAILED: UpgradeOutcome.UNHEALTHY,
+}
+
+
+def run_upgrade(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None]) -> UpgradeResult:
+    """Upgrade what can be upgraded, waiting up to `minutes` for each deployment. Raises `CommandError`."""
+    checkout, formats = plan.checkout, plan.checkout.record.formats
+    with status_errors(checkout.folder):
+        nodes = [_upgrade_if_possible(plan, node, on_progress) for node in plan.nodes]
+        if plan.left_behind:
+            return UpgradeResult(UpgradeOutcome.INCOMPLETE, nodes, formats)
+        if not plan.is_whole_mesh:
+            return UpgradeResult(UpgradeOutcome.UPGRADED, nodes, formats)
+        if proposal := _publish_commit(plan, on_progress):
+            return UpgradeResult(UpgradeOutcome.AWAITS_MERGE, nodes, formats, proposal)
+
+    outcome = _deploy(plan, minutes, on_progress)
+    if outcome is Outcome.REFUSED:
+        raise RefusedError("the nodes are upgraded, but the controller refuses main", "gitmesh status")
+    return UpgradeResult(_AFTER_SYNC[outcome], nodes, checkout.fetched().record.formats)
+
+
+def _upgrade_if_possible(
+    plan: UpgradePlan, node: InspectedNode, on_progress: Callable[[str], None]
+) -> InspectedNode:
+    if node.survey is None or plan.is_postponed(node.name):
+        return node
+    install_and_verify(plan.checkout, node.name, node.survey, on_progress)
+    on_progress(f"{node.name} runs gitmesh {__version__}")
+    return replace(node, state=Readiness.CURRENT, version=__version__)
+
+
+def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> PushedBranch | None:
+    """Push the commit that selects this version. If main is protected, return its pull request."""
+    # Installing takes minutes, in which other operators may have changed main or added a node.
+    clone = OperatorClone(plan.checkout.folder)
+    main = fetch_main(clone, update_clone=True)
+    members = {name for name, node in main.mesh.nodes.items() if node.is_member}
+    added = members - {each.name for each in plan.nodes}
+    outdated = {name for name, health in fetch_health(main).items() if health.version != __version__}
+    if unready := sorted(added | (members & outdated)):
+        raise CommandError(f"{join_with_and(unready)} changed during the upgrade", "gitmesh upgrade")
+
+    if changes := changes_to_commit(clone.folder, release_changes(main)):
+        on_progress(f"committing {join_with_and(sorted(changes))}")
+        commit_changes(clone, changes, COMMIT_TITLE)
+    return push_or_propose(clone, COMMIT_TITLE)
+
+
+def _deploy(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None]) -> Outcome:
+    """Deploy main twice, because the deployment that first names a release still uses the old formats."""
+    folder = plan.checkout.folder
+    on_progress("deploying main")
+    outcome, last = sync_mesh(folder, (), minutes, on_progress)
+    if outcome not in (Outcome.HEALTHY, Outcome.INCOMPLETE):
+        return outcome
+
+    surveys = {each.name: each.survey for each in plan.nodes}
+    controller = surveys.get(node_of(last.status.controller))
+    if controller and plan.checkout.fetched().record.formats != FORMAT_RELEASES[-1]:
+        on_progress(f"deploying in format {FORMAT_RELEASES[-1]}")
+        # The node's report explains a failed job.
+        ShellStep(controller.route, f"{START_DEPLOY} || true").run()
+        outcome, _ = sync_mesh(folder, (), minutes, on_progress)
+    return outcome

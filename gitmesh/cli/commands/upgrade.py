@@ -1,0 +1,78 @@
+"""`gitmesh upgrade`: install this version on the nodes and in CI, and raise the mesh's format."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Sequence
+from functools import cache
+from pathlib import Path
+from time import monotonic
+
+import click
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import confirm
+from gitmesh.report.safe import safe
+
+_EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-approval": 75, "timed-out": 75}
+
+
+@click.command(epilog="Example: gitmesh upgrade --dry-run")
+@click.argument("names", nargs=-1, metavar="[NODE]...", shell_complete=completers.nodes)
+@click.option("--dry-run", is_flag=True, help="Only inspect the nodes and print the plan.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@click.option(
+    "--wait",
+    type=click.IntRange(1),
+    default=15,
+    show_default=True,
+    metavar="MINUTES",
+    help="Wait up to MINUTES for each deployment.",
+)
+@repo_option
+@format_option
+def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Path | None, form: str) -> None:
+    """Upgrade the mesh to this version of gitmesh.
+
+    Installs this version over SSH on one node at a time, ending with the vault and the controller. Services
+    keep running. Once every node reports the new version, one commit updates CI and raises the mesh's format.
+    If main is protected, the commit becomes a pull request.
+
+    Pass NODE to upgrade only that node and commit nothing. To update container images, use `gitmesh image
+    update` instead.
+
+    Run the command again to resume. It exits with 1 if a node is left behind or unhealthy, and with 75 if it
+    is waiting for a merge, an approval or a deployment.
+    """
+    from gitmesh.app.upgrade.plan import plan_upgrade
+    from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult, run_upgrade
+    from gitmesh.cli.output.upgrade import as_json, describe_plan, describe_result
+
+    began = monotonic()
+
+    @cache
+    def print_once(line: str) -> None:
+        click.echo(f"{monotonic() - began:4.0f}s  {safe(line)}", err=True)
+
+    with report_errors_as(form):
+        plan = plan_upgrade(repo, names, print_once, dry_run=dry_run)
+        click.echo("\n".join(map(safe, describe_plan(plan))), err=form == "json")
+        if dry_run:
+            result = UpgradeResult(UpgradeOutcome.PLANNED, plan.nodes, plan.checkout.record.formats)
+        elif yes or not plan.has_changes or confirm("Upgrade?", UsageError("pass --yes to confirm")):
+            try:
+                result = run_upgrade(plan, wait, print_once)
+            except (CommandError, KeyboardInterrupt):
+                click.echo("\nthe upgrade is not finished; run the same command again to continue", err=True)
+                raise
+        else:
+            raise CommandError("nothing was upgraded")
+    if form == "json":
+        click.echo(json.dumps(as_json(plan, result)))
+    else:
+        click.echo("\n".join(map(safe, describe_result(plan, result))))
+    sys.exit(_EXIT_CODES.get(result.outcome, 0))

@@ -1,0 +1,91 @@
+"""Describe the plan and the result of `gitmesh upgrade`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import assert_never
+
+from msgspec import to_builtins
+
+from gitmesh import __version__
+from gitmesh.app.upgrade.nodes import Readiness
+from gitmesh.app.upgrade.plan import UpgradePlan
+from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult
+from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
+from gitmesh.report.wording import join_with_and
+
+
+def describe_plan(plan: UpgradePlan) -> Iterator[str]:
+    yield f"Upgrade to gitmesh {__version__}, in this order:"
+    width = max((len(each.name) for each in plan.nodes), default=0)
+    for node in plan.nodes:
+        action = str(node.state)
+        if node.state is Readiness.OUTDATED:
+            action = (
+                "postponed until the nodes above are ready" if plan.is_postponed(node.name) else "install"
+            )
+        elif node.obstacles and node.name not in plan.left_behind:
+            action += ", but its last report has this version"
+        yield f"  {node.name:{width}}  {node.version or 'unknown':7}  {action}"
+        for obstacle in node.obstacles:
+            for line in (*obstacle.problem.splitlines(), f"try: {obstacle.fix}"):
+                yield f"    {line}"
+    if plan.files:
+        yield f"Once all nodes are ready, commit and push {join_with_and(plan.files)}."
+    if "mesh.yaml" in plan.files:
+        yield ""
+        yield "First upgrade every other machine that runs gitmesh, above all the one that sends alerts with"
+        yield "`gitmesh status --notify`. An older gitmesh cannot monitor or deploy a mesh in a newer format."
+
+
+def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
+    if result.pull_request:
+        yield from result.pull_request.describe().splitlines()
+    match result.outcome:
+        case UpgradeOutcome.PLANNED:
+            yield "dry run: nothing was changed"
+        case UpgradeOutcome.INCOMPLETE:
+            yield f"could not upgrade {join_with_and(plan.left_behind)}, so mesh.yaml and CI are unchanged"
+            yield "fix the problems above, then run this command again"
+        case UpgradeOutcome.AWAITS_MERGE:
+            yield "the nodes are upgraded; merge the pull request to finish"
+        case UpgradeOutcome.AWAITS_APPROVAL:
+            yield "the nodes are upgraded, and main is waiting for approval"
+            yield "  try: gitmesh approve && gitmesh upgrade"
+        case UpgradeOutcome.TIMED_OUT:
+            yield "the nodes are upgraded, but the deployment has not finished yet"
+            yield "  try: gitmesh status --watch"
+        case UpgradeOutcome.UNHEALTHY:
+            yield "the nodes are upgraded and the commit is pushed, but the mesh has problems"
+            yield "  try: gitmesh status"
+        case UpgradeOutcome.UPGRADED if not plan.is_whole_mesh:
+            yield "to upgrade the rest of the mesh: gitmesh upgrade"
+        case UpgradeOutcome.UPGRADED:
+            yield f"the mesh runs gitmesh {__version__}"
+            if result.formats != FORMAT_RELEASES[-1]:
+                yield f"the next deployment will use format {FORMAT_RELEASES[-1]}"
+            yield "next, take a backup and update the modules: gitmesh catalogue update --bundled"
+        case _:
+            assert_never(result.outcome)
+
+
+def as_json(plan: UpgradePlan, result: UpgradeResult) -> dict[str, object]:
+    """Return the document that schemas/upgraded.json describes."""
+    nodes = [
+        {
+            "node": each.name,
+            "state": each.state,
+            "version": each.version or None,
+            "obstacles": to_builtins(each.obstacles),
+        }
+        for each in result.nodes
+    ]
+    return {
+        "v": 1,
+        "result": result.outcome,
+        "version": __version__,
+        "formats": result.formats or FIRST_RELEASE,
+        "nodes": nodes,
+        "files": plan.files,
+        "pull_request": to_builtins(result.pull_request),
+    }

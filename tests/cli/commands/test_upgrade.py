@@ -1,0 +1,122 @@
+"""`gitmesh upgrade` with real git and directories as nodes. tests/lab/test_upgrade.py installs over SSH."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+
+from gitmesh import __version__
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.install import Survey
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh import UnreachableError
+from gitmesh.app.upgrade import nodes
+from gitmesh.host.pull import node_documents
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.test_json_schemas import validated_json
+from tests.world import NODES, World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+
+@dataclass
+class OldMesh:
+    """A mesh whose nodes report 0.3.0 until they are `installed`. A node without `facts` is unreachable."""
+
+    world: World
+    facts: dict[str, dict[str, list[str]]]
+    installed: list[str] = field(default_factory=list)
+
+    def survey(self, route: Route, _: str) -> Survey:
+        if route.host not in self.facts:
+            raise UnreachableError("cannot reach it", "No route to host", route.command_line)
+        return Survey(route, self.facts[route.host])
+
+    def install(self, _: object, survey: Survey) -> Iterator[ShellStep]:
+        self.installed.append(survey.host)
+        self.world.pull(survey.host)
+        yield from ()
+
+    def upgrade(self, *arguments: str, code: int) -> Any:
+        """Run an upgrade that must leave origin's main unchanged."""
+        before = self.world.refs("refs/heads/main")
+        done = gitmesh("upgrade", *arguments, "--repo", self.world.mesh, "--format=json")
+        assert done.exit_code == code and done.stdout, (done.output, done.exception)
+        assert self.world.refs("refs/heads/main") == before
+        return validated_json("upgraded", done)
+
+
+@pytest.fixture
+def old(world: World, monkeypatch: pytest.MonkeyPatch) -> OldMesh:
+    for key, value in {"origin": world.origin, "mailbox": world.origin, "gitmesh": "0.3.0"}.items():
+        world.edit("mesh.yaml", [key], value)
+    world.commit_push()
+    world.deploy()
+    with monkeypatch.context() as patch:
+        patch.setattr(node_documents, "__version__", "0.3.0")
+        world.round()
+    mesh = OldMesh(world, {each: {"node": [each], "root": [first_root_digest(world.mesh)]} for each in NODES})
+    monkeypatch.setattr(nodes, "route_in", lambda _, name: Route(name))
+    monkeypatch.setattr(nodes, "machine_obstacles", lambda _: ())
+    monkeypatch.setattr(nodes, "_upgrade_steps", mesh.install)
+    monkeypatch.setattr(nodes, "_SETTLE_SECONDS", 0)
+    monkeypatch.setattr(Survey, "of", mesh.survey)
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    return mesh
+
+
+def test_unreachable_node_holds_back_only_the_vault_and_the_format(old: OldMesh) -> None:
+    del old.facts["athens"]
+    result = old.upgrade("--yes", code=1)
+    assert [(each["node"], each["state"], each["version"]) for each in result["nodes"]] == [
+        ("athens", "unreachable", "0.3.0"),
+        ("sparta", "current", __version__),
+        ("delphi", "outdated", "0.3.0"),
+    ]
+    old.upgrade("delphi", "--yes", code=0)
+    assert old.installed == ["sparta", "delphi"]
+
+
+@pytest.mark.parametrize("fact", ["root", "node", "releases", "gitmesh"])
+def test_foreign_machine_or_installation_is_not_touched(old: OldMesh, fact: str) -> None:
+    old.facts["athens"][fact] = ["other"]
+    (node,) = old.upgrade("athens", "--yes", code=1)["nodes"]
+    assert (node["state"], old.installed) == ("blocked", [])
+
+
+def test_new_failure_stops_before_the_next_node(old: OldMesh) -> None:
+    (old.world.root("athens") / "etc/gitmesh/policy.yaml").write_text("registries: [registry.example.org]\n")
+    assert old.upgrade("--yes", code=1)["error"]["command"] == "gitmesh status athens"
+    assert old.installed == ["athens"]
+
+
+def test_node_must_report_the_new_version(old: OldMesh, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node_documents, "__version__", "0.3.0")
+    assert old.upgrade("--yes", code=1)["result"] == "failed"
+    assert old.installed == ["athens"]
+
+
+def test_reminder_precedes_the_question(old: OldMesh) -> None:
+    done = gitmesh("upgrade", "--repo", old.world.mesh)
+    assert (done.exit_code, old.installed) == (2, [])
+    assert "gitmesh status --notify" in done.stdout
+
+
+def test_refusals_precede_any_installation(old: OldMesh) -> None:
+    world = old.world
+    old.upgrade("atehns", "--yes", code=2)
+    world.edit("mesh.yaml", ["domain"], "example.net")
+    old.upgrade("--yes", code=1)
+    git(world.mesh, "commit", "-qam", "Not pushed")
+    assert old.upgrade("--yes", code=1)["error"]["command"] == "git push"
+    world.write("assignments/athens/nothing.yaml", "{}\n")
+    world.commit_push()
+    assert old.upgrade("--yes", code=3)["error"]["command"] == "gitmesh check"
+    world.edit("mesh.yaml", ["gitmesh"], "99.0.0")
+    world.commit_push()
+    old.upgrade("athens", "--yes", code=3)
+    assert old.installed == []

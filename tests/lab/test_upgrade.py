@@ -1,0 +1,143 @@
+"""Upgrade a mesh that gitmesh 0.3.0 set up, while a client uses its site.
+
+Each request passes through Caddy on the first node, Gitea on the second, and PostgreSQL on the first again.
+The tests share state and run in order.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+from zipfile import ZipFile
+
+import jsonschema
+import pytest
+
+from gitmesh import __version__
+from gitmesh.app.nodes.own_wheel import build_wheel
+from gitmesh.assets import asset
+from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
+from tests.forge.gitea_server import wait_for
+from tests.lab.lab import Lab
+from tests.lab.test_quick_start import ACME, LAPTOP, SECOND, SERVER, SITE, START, boot_machines, run_on_laptop
+from tests.years.released_programs import install_release
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+NODES = (SECOND, SERVER)
+HOOK = "/srv/git/example.git/hooks/post-receive"
+_CLIENT = f"""\
+while sleep 0.1; do
+    curl -s -m 30 --cacert /root/authority.crt -o /dev/null -w '%{{http_code}} %{{exitcode}}\\n' \\
+        https://{SITE}/api/healthz >> /root/responses
+done
+"""
+
+
+@dataclass
+class Scene:
+    lab: Lab
+    first_containers: list[str]
+
+    def upgrade(self, options: str, code: int) -> Any:
+        line = f"cd example && PYTHONPATH=~/new gitmesh upgrade {options} --format json > ~/upgraded.json"
+        done = run_on_laptop(self.lab, line, check=False)
+        output = (self.lab[LAPTOP].home / "upgraded.json").read_text()
+        print(done.said)
+        assert done.status == code, output
+        jsonschema.validate(json.loads(output), json.loads((asset("schemas") / "upgraded.json").read_text()))
+        return json.loads(output)
+
+    def versions(self) -> set[str]:
+        return {self.lab[name].shell("gitmesh --version").split()[-1] for name in NODES}
+
+
+def containers(lab: Lab) -> list[str]:
+    listing = "podman ps --sort names --format '{{.Names}} {{.ID}} {{.StartedAt}}'"
+    return [line for name in NODES for line in lab[name].shell(listing).splitlines()]
+
+
+def states(result: Any) -> list[tuple[str, str]]:
+    return [(each["node"], each["state"]) for each in result["nodes"]]
+
+
+def install_both_versions(lab: Lab) -> None:
+    """Install ~/old and ~/new on the laptop. The old modules get the lab's images and authority."""
+    home = lab[LAPTOP].home
+    ZipFile(io.BytesIO(build_wheel())).extractall(home / "new")
+    install_release(V0_3, home / "old")
+    for name in ("caddy", "gitea", "postgres"):
+        (image,) = re.findall(r"image: \S+", (home / f"modules/{name}/module.yaml").read_text())
+        module = home / f"old/gitmesh/_assets/mesh-repo-template/modules/{name}/module.yaml"
+        text = re.sub(r"image: \S+", image, module.read_text())
+        module.write_text(
+            text.replace("admin unix/", f"acme_ca https://{ACME}:14000/dir\n          admin unix/")
+        )
+
+
+@pytest.fixture(scope="module")
+def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as lab:
+        install_both_versions(lab)
+        for line in (
+            f"{START} --yes",
+            f"cd example && gitmesh node add {SECOND} --on root@{lab.addresses[SECOND]}",
+            "cd example && git add -A && git commit -qm 'Add a node' && git push -q",
+            f"cd example && gitmesh add gitea --node {SECOND} --yes",
+        ):
+            run_on_laptop(lab, f"export PYTHONPATH=~/old && {line}")
+        (lab[LAPTOP].home / "client.sh").write_text(_CLIENT)
+        lab[LAPTOP].shell("systemd-run --unit client sh /root/client.sh")
+        yield Scene(lab, containers(lab))
+
+
+def test_dry_run_installs_nothing(scene: Scene) -> None:
+    result = scene.upgrade("--dry-run", 0)
+    assert states(result) == [(SECOND, "outdated"), (SERVER, "outdated")]
+    assert (result["files"], result["formats"], scene.versions()) == (["mesh.yaml"], V0_3, {V0_3})
+
+
+def test_unreachable_node_holds_back_the_controller(scene: Scene) -> None:
+    config = scene.lab[LAPTOP].home / ".ssh/config"
+    original = config.read_text()
+    config.write_text(f"{original}Host {SECOND}\n  HostName {scene.lab.addresses[SECOND]}\n  Port 9\n")
+    try:
+        assert states(scene.upgrade("--yes", 1)) == [(SECOND, "unreachable"), (SERVER, "outdated")]
+    finally:
+        config.write_text(original)
+    assert scene.versions() == {V0_3}
+
+
+def test_ctrl_c_during_an_installation_commits_nothing(scene: Scene) -> None:
+    laptop = scene.lab[LAPTOP]
+    laptop.shell(
+        "systemd-run -u upgrade --uid root -E PYTHONPATH=/root/new gitmesh upgrade -y --repo /root/example"
+    )
+    wait_for(lambda: scene.lab[SECOND].shell("grep -lsa 'force-reinstal[l]' /proc/*/cmdline; true"), 600)
+    laptop.shell("systemctl kill --signal INT upgrade")
+    wait_for(lambda: laptop.run("systemctl", "is-active", "upgrade", check=False).status)
+    assert laptop.shell("systemctl show --value -p ExecMainStatus upgrade").strip() == "130"
+    assert laptop.shell("git -C ~/example status --short --branch").strip() == "## main...origin/main"
+
+
+def test_one_command_upgrades_the_mesh(scene: Scene) -> None:
+    scene.lab[SERVER].shell(f"echo '# outdated' >> {HOOK}")
+    result = scene.upgrade("--yes", 0)
+    assert (result["result"], result["formats"]) == ("upgraded", FORMAT_RELEASES[-1])
+    assert scene.versions() == {__version__}
+    assert scene.lab[SERVER].shell(f"cat {HOOK}") == (asset("hooks") / "post-receive").read_text()
+
+    repeated = scene.upgrade("", 0)  # asks no question, because nothing is left to change
+    assert (repeated["files"], states(repeated)) == ([], [(SECOND, "current"), (SERVER, "current")])
+
+
+def test_no_request_failed_and_no_container_restarted(scene: Scene) -> None:
+    scene.lab[LAPTOP].shell("systemctl is-active client && systemctl stop client")
+    responses = Counter((scene.lab[LAPTOP].home / "responses").read_text().splitlines())
+    print(responses)
+    assert responses.keys() == {"200 0"} and responses.total() > 100
+    assert len(scene.first_containers) == 3 and containers(scene.lab) == scene.first_containers
