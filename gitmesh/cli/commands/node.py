@@ -61,7 +61,7 @@ _enrol_on_option = click.option(
     "--on",
     "host",
     metavar="[USER@]HOST",
-    help="Enrol this host now, as root over SSH. Use `.` for the local machine.",
+    help="Enrol this host now over SSH, as root or with sudo. Use `.` for the local machine.",
 )
 
 

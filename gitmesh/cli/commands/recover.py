@@ -74,7 +74,8 @@ def recover(
     """Rebuild a lost mesh from its backups.
 
     URL is the location passed to `gitmesh backup enable`. HOST is a fresh Debian or Ubuntu machine, at any
-    address, that accepts root logins over SSH. It replaces the vault's node. You do not need the old clone.
+    address, whose SSH user is root or has passwordless sudo. It replaces the vault's node. You do not
+    need the old clone.
 
     Installs gitmesh, verifies the backup, lists the restore points and asks for confirmation. Then restores
     git and the vault under new keys, restores the applications that lost data, and reconnects other nodes.

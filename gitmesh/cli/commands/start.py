@@ -52,8 +52,9 @@ from gitmesh.report.safe import safe
 def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, **settings: Any) -> None:
     """Set up a new mesh on a Debian or Ubuntu server.
 
-    HOST is a fresh Debian or Ubuntu machine that accepts root logins over SSH, or `.` for this machine. If
-    you have no DOMAIN, use `home.arpa`; Caddy then issues certificates from its own authority.
+    HOST is a fresh Debian or Ubuntu machine, or `.` for this machine. Its SSH user must be root or have
+    passwordless sudo. If you have no DOMAIN, use `home.arpa`; Caddy then issues certificates from its own
+    authority.
 
     Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
