@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from gitmesh.app.nodes.access import Route
-from gitmesh.app.nodes.ssh import LoginRejectedError, SshError, UnreachableError, run_as_root
+from gitmesh.app.nodes.ssh import LoginRejectedError, SshError, UnreachableError, root_command, run_as_root
 from tests.real import require
 from tests.repo.sshd import keypair, serve
 
@@ -20,9 +21,9 @@ Host closed
   Port {closed}
 Host unknown-host-key
   HostKeyAlias other
-Host stranger forced
+Host stranger forced git-only
   IdentityFile {folder}/%n
-Host * !stranger !forced
+Host * !stranger !forced !git-only
   IdentityFile {folder}/operator
 Host *
   HostName 127.0.0.1
@@ -35,7 +36,7 @@ Host *
 @pytest.fixture
 def options(tmp_path: Path) -> Iterator[tuple[str, ...]]:
     with (
-        serve(tmp_path, {"forced": "echo Log in as admin; echo; exit 142;"}) as server,
+        serve(tmp_path, {"forced": "echo Log in as admin; echo; exit 142;", "git-only": ""}) as server,
         socket.socket() as closed,
     ):
         closed.bind(("127.0.0.1", 0))
@@ -54,6 +55,7 @@ def options(tmp_path: Path) -> Iterator[tuple[str, ...]]:
         ("stranger", LoginRejectedError, "Permission denied"),
         ("unknown-host-key", LoginRejectedError, "Host key"),
         ("forced", LoginRejectedError, "Log in as admin"),
+        ("git-only", LoginRejectedError, "unrecognized command"),  # the message quotes the whole command
     ],
 )
 def test_failed_login(
@@ -69,3 +71,9 @@ def test_failed_program_is_not_a_failed_login(options: tuple[str, ...]) -> None:
     message = b"Permission denied (publickey).\n"
     done = run_as_root(Route("node", "jump"), ["sh", "-c", "cat >&2; exit 1"], message, options=options)
     assert (done.returncode, done.stderr) == (1, message)
+
+
+def test_any_login_that_later_steps_share_is_kept_alive() -> None:
+    ssh, *arguments = root_command(Route("node.invalid"), ["true"], ("-F", "none"))
+    settings = subprocess.check_output([ssh, "-G", *arguments], text=True).splitlines()
+    assert "serveraliveinterval 30" in settings

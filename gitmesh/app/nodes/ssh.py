@@ -15,12 +15,14 @@ from gitmesh.app.nodes.access import HERE, Route, missing_ssh_errors
 from gitmesh.app.nodes.shared_login import sharing_options
 
 KEY_ONLY = (
-    *("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no", "-o", "ConnectTimeout=20"),
-    *("-o", "ServerAliveInterval=30"),  # NAT gateways drop a connection that is silent while apt works
+    *("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no"),
+    *("-o", "ConnectTimeout=20"),
 )
 """SSH options that require a key, because git and later commands cannot prompt for a password."""
 NO_PROMPTS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 """SSH options that also rule out questions about passphrases and host keys."""
+_KEEPALIVE = ("-o", "ServerAliveInterval=30")
+"""NAT gateways drop a connection that is silent while apt works. A shared login keeps its first options."""
 
 _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- {sudo} "$@"; exec "$@"'
 """A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
@@ -79,13 +81,13 @@ def root_command(route: Route, words: Sequence[str], options: Sequence[str]) -> 
     """Return the command that `run_as_root` runs. Pass its result to `check_login`."""
     announced = ["sh", "-c", f'echo {_STARTED} >&2; exec "$@"', "sh", *words]
     shared = () if route.host == HERE else sharing_options(route.host)
-    return _command(route, announced, (*options, *shared), sudo="sudo -n")
+    return _command(route, announced, (*options, *_KEEPALIVE, *shared), sudo="sudo -n")
 
 
 def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> None:
     """Raise `SshError` if a `root_command` failed for a reason other than its program."""
     text = (stderr + b"\n" + stdout).decode(errors="replace")
-    has_started = _STARTED in text
+    has_started = f"{_STARTED}\n" in text  # sudo and restricted shells quote the command that they refuse
     if code == 0 or (has_started and code != _SSH_FAILED):
         return
     host, login = route.host, route.command_line
