@@ -7,6 +7,7 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from threading import Thread
 
 import pytest
 
@@ -77,3 +78,11 @@ def test_any_login_that_later_steps_share_is_kept_alive() -> None:
     ssh, *arguments = root_command(Route("node.invalid"), ["true"], ("-F", "none"))
     settings = subprocess.check_output([ssh, "-G", *arguments], text=True).splitlines()
     assert "serveraliveinterval 30" in settings
+
+
+def test_machine_that_drops_the_login_is_not_unreachable() -> None:
+    """sshd does this to an expired account, and when too many clients are logging in."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        Thread(target=lambda: server.accept()[0].close(), daemon=True).start()
+        with pytest.raises(LoginRejectedError):
+            run_as_root(Route(f"ssh://127.0.0.1:{server.getsockname()[1]}"), ["true"], options=("-F", "none"))

@@ -34,7 +34,10 @@ Exit codes cannot tell them apart: sudo fails with 1, and a forced command with 
 _SSH_FAILED, _NOT_FOUND = 255, 127
 """The exit codes for an SSH failure and for a command that the shell cannot find."""
 _KEY_REJECTED = "Permission denied ("
-_OTHER_REJECTIONS = ("Host key verification failed", "Received disconnect", "Unable to negotiate")
+_OTHER_REJECTIONS = re.compile(
+    r"Host key verification failed|Received disconnect|Unable to negotiate"
+    r"|Connection (closed|reset) by (?!UNKNOWN)"
+)
 _PROXY_CLOSED = re.compile(r"UNKNOWN port 65535|^kex_exchange_identification|^stdio forwarding failed")
 """The lines that ssh prints after the cause of a jump host's failure."""
 
@@ -105,7 +108,7 @@ def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> 
         if _KEY_REJECTED in line:
             fix = login if route.jump else shlex.join(["ssh-copy-id", host])
             raise LoginRejectedError(f"cannot log in to {host} with an SSH key", line, fix)
-        if line.startswith(_OTHER_REJECTIONS):
+        if _OTHER_REJECTIONS.match(line):
             raise LoginRejectedError(f"cannot log in to {host}", line, login)
     raise UnreachableError(f"cannot reach {host} over SSH", reason, login)
 
