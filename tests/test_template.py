@@ -66,7 +66,6 @@ def test_template_resolves() -> None:
     assert refusals_of(template()) == ()
 
 
-@pytest.mark.rule("G8")
 def test_caddy_keeps_its_container_ports_on_other_host_ports() -> None:
     files = template()
     path = "assignments/delphi/caddy.yaml"
@@ -76,6 +75,7 @@ def test_caddy_keeps_its_container_ports_on_other_host_ports() -> None:
     assert [(each["port"], each["listens"]) for each in ports] == [(8080, 80), (8443, 443)]
 
 
+@pytest.mark.rule("G8")
 def test_database_consumers_declare_an_upgrade_policy() -> None:
     """They migrate their database at startup, so a revert must be refused."""
     mesh = load(template())[0]
