@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli.commands.backup import host_key_option, prompt_for_secret, storage_key_option
 from gitmesh.cli.options import format_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -91,12 +91,8 @@ def recover(
 
     def review(folder: Path, plan: RecoveryPlan) -> None:
         click.echo("\n".join(map(safe, _describe(folder, plan))))
-        if plan.unverified and (yes or not is_interactive()):
-            raise RefusedError(
-                f"{', '.join(plan.unverified)} may still be running\n"
-                "shut the machine down; if another machine has its address, "
-                "confirm in a terminal, without --yes"
-            )
+        for name in plan.unverified:
+            click.echo(f"{name} may still be running: a machine responds at its address.", err=True)
         if not (
             yes or confirm("Are the lost machines permanently off?", UsageError("pass --yes to confirm"))
         ):

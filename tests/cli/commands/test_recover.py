@@ -185,11 +185,13 @@ def test_lost_node_is_checked_through_its_jump_host(
     assert found == expected
 
 
-def test_yes_does_not_confirm_an_unverified_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_yes_confirms_an_unverified_node_with_a_warning(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def prepare(options, storage, on_step, confirm) -> None:
         reader = BackupReader(storage, Path())
         confirm(world.mesh, _plan(options, open_mesh(world.mesh), reader, 0, ("new.invalid", "22")))
-        pytest.fail("the recovery was confirmed")
+        raise SystemExit(0)
 
     monkeypatch.setattr("gitmesh.app.recover.plan.prepare_recovery", prepare)
     monkeypatch.setattr("gitmesh.app.recover.plan.is_gone", lambda *_: False)
@@ -199,7 +201,7 @@ def test_yes_does_not_confirm_an_unverified_node(world: World, monkeypatch: pyte
     unread = world.mesh / "mesh.yaml"
     options = [f"--key={unread}", f"--recovery-key={unread}", "--address=10.0.0.1", "--yes"]
     done = CliRunner().invoke(cli, ["recover", URL, "root@new.invalid", *options])
-    assert done.exit_code == RefusedError.exit_code and "delphi may" in done.output, done.output
+    assert done.exit_code == 0 and "delphi" in done.stderr, done.output
 
 
 def private_keys(folder: Path) -> dict[Path, set[bytes]]:
