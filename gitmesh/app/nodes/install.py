@@ -53,6 +53,8 @@ grep -v ' lo$' /proc/net/ipv6_route | grep -q '^0* 00 ' && echo "default-route i
 command -v apt-get > /dev/null || echo "package-manager other"
 test -d /run/systemd/system && echo "systemd runs"
 df -Pk /var/lib | sed -n '2s/^[^ ]* *[0-9]* *[0-9]* *\([0-9]*\).*/free \1/p'
+# pip outlives an interrupted upgrade, and gitmesh looks broken until it ends.
+test -d {VENV} && test ! -e {_INSTALLED_DIGEST} && test -d /{HOME} && flock /{HOME} true
 test -e {PROGRAM} && echo "gitmesh $(runuser -u nobody -- {PROGRAM} --version 2>&1 | tail -n 1)"
 test "$(readlink {PROGRAM})" = {VENV}/bin/gitmesh && echo "wheel $(cat {_INSTALLED_DIGEST})"
 sed -n 's/^node: /node /p; s/^root_sha256: /root /p; s/^origin: /origin /p' /{NODE_FILE} | tr -d "'\""
