@@ -20,6 +20,7 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.nodes.own_wheel import build_wheel
+from gitmesh.app.nodes.start_steps import hook_steps
 from gitmesh.assets import asset
 from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
 from tests.forge.gitea_server import wait_for
@@ -29,7 +30,8 @@ from tests.years.released_programs import install_release
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = (SECOND, SERVER)
-HOOK = "/srv/git/example.git/hooks/post-receive"
+REPO = "/srv/git/example.git"
+HOOK = f"{REPO}/hooks/post-receive"
 _CLIENT = f"""\
 while sleep 0.1; do
     curl -s -m 30 --cacert /root/authority.crt -o /dev/null -w '%{{http_code}} %{{exitcode}}\\n' \\
@@ -122,6 +124,14 @@ def test_ctrl_c_during_an_installation_commits_nothing(scene: Scene) -> None:
     wait_for(lambda: laptop.run("systemctl", "is-active", "upgrade", check=False).status)
     assert laptop.shell("systemctl show --value -p ExecMainStatus upgrade").strip() == "130"
     assert laptop.shell("git -C ~/example status --short --branch").strip() == "## main...origin/main"
+
+
+def test_interrupted_copy_keeps_the_git_hooks(scene: Scene) -> None:
+    server, digests = scene.lab[SERVER], f"sha256sum {REPO}/*/*-receive"
+    before = server.shell(digests)
+    for step in hook_steps(SERVER, REPO):
+        assert server.run("sh", "-ec", step.script, given=step.stdin()[:100], check=False).status
+    assert server.shell(digests) == before
 
 
 def test_one_command_upgrades_the_mesh(scene: Scene) -> None:
