@@ -250,7 +250,7 @@ def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
     upgrade(world)
     image = f"docker.io/library/caddy:2.99.0@sha256:{'b' * 64}"
     world.edit(caddy, ["containers", "caddy", "image"], image)
-    world.edit(caddy, ["requires", "config", "mode"], "0750")
+    world.edit(caddy, ["requires", "data", "mode"], "0750")
     prepare(world)
     update(world, code=2)
     assert_unchanged(world)
