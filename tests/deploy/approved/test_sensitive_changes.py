@@ -12,7 +12,7 @@ from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
-IMAGE = f"docker.io/other/gitea:1.26.0@sha256:{'0' * 64}"
+IMAGE = f"docker.io/other/gitea:99.0.0@sha256:{'0' * 64}"
 
 
 @pytest.mark.rule("G4")
