@@ -62,11 +62,14 @@ ssh root@{WORLD}.7 'cd / && exec 9< var/lib/gitmesh && flock 9 &&
 
 
 @contextmanager
-def boot_machines(folder: Path, spares: Sequence[str] = ()) -> Iterator[Lab]:
-    """Boot two minimal servers and any `spares`, and a laptop with root SSH access to all of them."""
+def boot_machines(folder: Path, spares: Sequence[str] = (), first: Path | None = None) -> Iterator[Lab]:
+    """Boot two minimal servers and any `spares`, and a laptop with root SSH access to all of them.
+
+    `first` replaces the root filesystem of the first server.
+    """
     for program in ("pebble", "chromedriver", "certutil"):
         require(shutil.which(program), f"{program} is not installed")
-    bare = {SERVER: bare_debian("bookworm"), SECOND: bare_debian("trixie")}
+    bare = {SERVER: first or bare_debian("bookworm"), SECOND: bare_debian("trixie")}
     names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
     for number, name in enumerate(spares, 21):
         names[name], networks[name], bare[name] = number, WORLD, bare[SECOND if number % 2 else SERVER]
