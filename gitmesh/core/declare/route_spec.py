@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.core.definition.reads import tree_references
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, CONTAINER_PORT, HTTP, proxy_ranges
 from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole, TextWithHoles
 from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.mesh import Json, ProviderKind, Tree
+from gitmesh.core.model.mesh import Assignment, Json, Mesh, ProviderKind, Provisioner, Tree
 from gitmesh.core.model.route import (
     OPTIONS,
     SIGN_IN_SERVER,
@@ -35,6 +36,14 @@ def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:
     if "certificate" in options:
         options["certificate"] = _certificate_path(client)
     return asks | options
+
+
+def proxy_options(mesh: Mesh, assignment: Assignment, provisioner: Provisioner) -> dict[str, Json]:
+    """Return the adapter option for an edge behind a proxy, or nothing for any other provider."""
+    ranges = proxy_ranges(mesh, assignment)
+    if not ranges or provisioner.adapter != "edge":
+        return {}
+    return {BEHIND_PROXY: {"ranges": list(ranges), "port": CONTAINER_PORT}}
 
 
 def health_hosts(
@@ -105,7 +114,11 @@ class PortGuards:
 
     def of(self, id_: str) -> tuple[GuardSpec, ...]:
         """Return the assignment's own guarded ports, and those that its providers serve to it."""
-        own = self._sources.get(id_, {}).items()
+        mesh = self._reader.mesh
+        own = list(self._sources.get(id_, {}).items())
+        if ranges := proxy_ranges(mesh, mesh.assignments[id_]):
+            # podman's masquerading hides from Caddy whether a local proxy or a container connects.
+            own.append((self._reader.bindings[id_, HTTP].fields["port"], set(ranges)))
         guards = (GuardSpec(self._address(id_), port, tuple(sorted(sources))) for port, sources in own)
         return tuple(sorted((*guards, *self._served.get(id_, ()))))
 

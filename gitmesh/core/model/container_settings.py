@@ -15,6 +15,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.behind_proxy import proxy_ranges, supports_proxy, with_proxy_port
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import (
     Assignment,
@@ -160,6 +161,8 @@ def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
     module, settings = mesh.modules[assignment.module], settings_of(mesh, assignment)
     if implied := {each.name: each for each in implied_requirements(mesh, assignment)}:
         module = replace(module, requires=implied | dict(module.requires))
+    if (ranges := proxy_ranges(mesh, assignment)) and supports_proxy(module):
+        module = with_proxy_port(module, ranges)
     if not settings:
         return module
     runs = {each.at: each for each in module.runs}

@@ -11,7 +11,7 @@ from enum import Enum
 
 from msgspec import Struct
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, can_read, raise_release_fix
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, can_read, raise_release_fix
 from gitmesh.core.model.refusal import At, Code, Refusal
 
 
@@ -29,7 +29,7 @@ class KeyScope(Enum):
 
 
 KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
-    KeyScope.MESH: {"backup": V0_3, "rollout.then": V0_3},
+    KeyScope.MESH: {"backup": V0_3, "rollout.then": V0_3, "behind-proxy": V0_4},
     KeyScope.NODE: {"wireguard": V0_2},
     KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3},
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},

@@ -550,6 +550,8 @@ class Mesh(Struct, frozen=True):
     registries: Mapping[str, Registry] = field(default_factory=dict)
     rollout: RolloutPolicy | None = None
     backup: BackupSettings | None = None
+    behind_proxy: tuple[str, ...] = ()
+    """The address ranges of the reverse proxy in front of the edge."""
     notify: Mapping[str, str] = field(default_factory=dict)
     """Notification targets, by name."""
     gitmesh: str | None = None

@@ -30,7 +30,7 @@ from gitmesh.core.resolve.orphan_checks import check_older_copies, check_orphans
 from gitmesh.core.resolve.provider_changes import check_unassigned
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
-from gitmesh.core.resolve.routes import check_routes
+from gitmesh.core.resolve.routes import check_proxy, check_routes
 from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.setting_checks import check_settings
@@ -207,6 +207,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_environments,
     check_settings,
     check_routes,
+    check_proxy,
     # Uniqueness.
     check_names,
     check_places,

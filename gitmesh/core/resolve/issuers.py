@@ -10,6 +10,7 @@ from contextlib import suppress
 from ipaddress import ip_network
 
 from gitmesh.core.definition.checker import value_fix
+from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.reference import references
@@ -27,7 +28,7 @@ def issuer_hosts(reader: FieldReader, bindings: Iterable[Binding]) -> dict[str, 
     Public DNS is not enough: many routers do not forward their own public address back into the network.
     """
     nodes = reader.mesh.nodes
-    return {name: nodes[node_of(route.by)].address for _, route, name in _issuer_routes(reader, bindings)}
+    return {name: nodes[node_of(route.by)].address for _, route, name in _direct_routes(reader, bindings)}
 
 
 def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
@@ -36,6 +37,7 @@ def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
         provider, web = route.consumer, route.requirement.name
         if not name.endswith(LOCAL_SUFFIXES) or provider.values.get(f"{web}.certificate"):
             continue
+        signer = "no public authority" if draft.mesh.behind_proxy else "Caddy's own authority"
         consumer, sso = client.consumer, client.requirement
         schema = {"type": "string", "format": "hostname"}
         rename = value_fix(provider.id, f"{web}.name", schema, "give the provider a public name")
@@ -46,7 +48,7 @@ def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
         yield Refusal(
             Code.ISSUER_UNTRUSTED,
             f"{consumer.id}.{sso.name}",
-            f"the application would reject the certificate of {name}, which Caddy's own authority signs",
+            f"the application would reject the certificate of {name}, which {signer} signs",
             consumer.at,
             related=(RelatedPlace(provider.at.child("values", f"{web}.name"), "a local name"),),
             answers=(rename, opt_out) if sso.optional else (rename,),
@@ -56,7 +58,7 @@ def check_issuers(draft: ResolutionDraft) -> Iterator[Refusal]:
 def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse an issuer's allow-list if it excludes the applications that must call the issuer."""
     denied: dict[tuple[str, str], set[str]] = {}
-    for client, route, _ in _issuer_routes(draft.reader, draft.bindings.values()):
+    for client, route, _ in _direct_routes(draft.reader, draft.bindings.values()):
         node = client.consumer.node
         source = PODMAN_POOL if node == node_of(route.by) else draft.mesh.nodes[node].address
         with suppress(UnreadableFieldError, ValueError):  # a node's address may be a host name
@@ -74,6 +76,15 @@ def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 def _contains(outer: str, inner: str) -> bool:
     return all(ip_network(inner)[end] in ip_network(outer) for end in (0, -1))
+
+
+def _direct_routes(
+    reader: FieldReader, bindings: Iterable[Binding]
+) -> Iterator[tuple[Binding, Binding, str]]:
+    """Yield the `_issuer_routes` whose edge serves HTTPS. Only DNS knows where a proxy or tunnel does."""
+    for client, route, name in _issuer_routes(reader, bindings):
+        if not proxy_ranges(reader.mesh, reader.mesh.assignments[route.by]):
+            yield client, route, name
 
 
 def _issuer_routes(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
 
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, proxy_ranges, supports_proxy
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
@@ -73,6 +74,24 @@ def check_routes(draft: ResolutionDraft) -> Iterator[Refusal]:
             yield Refusal(code, f"{subject}.{ask}", message, ask_location(route, ask), answers=(fix,))
 
 
+def check_proxy(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse `behind-proxy` if the nodes or the edge would ignore it."""
+    mesh, at = draft.mesh, At("mesh.yaml", (BEHIND_PROXY,))
+    if not mesh.behind_proxy:
+        return
+    yield from draft.key_gate.check(KeyScope.MESH, BEHIND_PROXY, at.file, "the mesh is behind a proxy", at)
+    for edge in draft.demand.assignments:
+        module = mesh.modules[edge.module]
+        if proxy_ranges(mesh, edge) and not supports_proxy(module):
+            message = f"{edge.id} cannot run behind a proxy"
+            fix = Fix("use the adapter `edge`, and publish a port named `http` outside the host network")
+            yield Refusal(Code.ROUTE_BAD, edge.id, message, at, answers=(fix,))
+        elif "route" in module.provides and EDGE_SEAT not in draft.holders:
+            message = f"`{BEHIND_PROXY}` applies to the holder of `{EDGE_SEAT}`, but the seat has no holder"
+            fix = Fix("hold the seat", f"gitmesh assign {edge.module} {edge.node} --hold {EDGE_SEAT}")
+            yield Refusal(Code.ROUTE_BAD, edge.id, message, at, answers=(fix,))
+
+
 def _option_problems(
     draft: ResolutionDraft, route: Binding, options: Mapping[str, Json]
 ) -> Iterator[tuple[Code, str, str, Fix]]:
@@ -100,7 +119,11 @@ def _option_problems(
         if route.consumer.values.get(f"{name}.sign-in") is False:
             fix = Fix("to open the route to everyone, also clear its groups", f"{set_command}.groups '[]'")
         yield Code.ROUTE_BAD, "groups", "the route admits everyone, because `groups` needs `sign-in`", fix
-    for ask in () if "certificate" in options else ("aliases", "redirects"):
+    is_proxied = bool(proxy_ranges(mesh, mesh.assignments[route.by]))
+    if is_proxied and "certificate" in options:
+        fix = Fix("install the certificate in that proxy instead", f"{set_command}.certificate --unset")
+        yield Code.ROUTE_BAD, "certificate", f"the proxy in front of {route.by} terminates TLS", fix
+    for ask in () if is_proxied or "certificate" in options else ("aliases", "redirects"):
         for wildcard in [each for each in options.get(ask, ()) if each.startswith("*")][:1]:
             fix = Fix("supply your own certificate and key", f"{set_command}.certificate --secret < FILE")
             yield Code.ROUTE_BAD, ask, f"the wildcard `{wildcard}` cannot get an automatic certificate", fix

@@ -36,6 +36,7 @@ from gitmesh.host.adapters.base import (
     Rotation,
     server_address,
 )
+from gitmesh.host.adapters.edge_proxy import FrontProxy
 from gitmesh.host.adapters.edge_routes import (
     STREAM_CLOSE_DELAY,
     Routes,
@@ -109,7 +110,8 @@ class CaddyEdge:
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
         """Check that Caddy has the consumer's route and serves a certificate for its name."""
         config, _ = self._read_config(backend)
-        if with_routes(config, {consumer.as_: build_route(backend, consumer)}) != config:
+        routes = {consumer.as_: build_route(backend, consumer)}
+        if with_routes(config, routes, proxy=FrontProxy.of(backend)) != config:
             raise RejectedError(f"{consumer.to}: Caddy has no such route")
         self._check_certificate(backend, https_port(config), consumer)
 
@@ -132,18 +134,15 @@ class CaddyEdge:
 
     def _update_routes(self, backend: Backend, routes: Routes, removed: Collection[str]) -> int:
         """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
+        edit = partial(with_routes, removed=removed, proxy=FrontProxy.of(backend))
         for _ in range(_TRIES):
             config, etag = self._read_config(backend)
-            if with_routes(config, routes, removed) == config:
+            if edit(config, routes) == config:
                 return https_port(config)
-            status, message = self._write_config(
-                backend, with_routes(config, routes, removed, rewrite=True), etag
-            )
+            status, message = self._write_config(backend, edit(config, routes, rewrite=True), etag)
             if STREAM_CLOSE_DELAY in message:
                 older = {owner: without_delay(each) for owner, each in routes.items()}
-                status, message = self._write_config(
-                    backend, with_routes(config, older, removed, rewrite=True), etag
-                )
+                status, message = self._write_config(backend, edit(config, older, rewrite=True), etag)
             if status < 400:
                 return https_port(config)
             if status != _PRECONDITION_FAILED:
@@ -175,6 +174,8 @@ class CaddyEdge:
 
     def _check_certificate(self, backend: Backend, port: int, consumer: Consumer) -> None:
         """Check through TLS handshakes that Caddy serves a current certificate for each of the names."""
+        if FrontProxy.of(backend):
+            return  # the proxy has the certificates
         for name in served_names(consumer, "name", "aliases", "redirects"):
             self._read_certificate(backend, port, name)
 

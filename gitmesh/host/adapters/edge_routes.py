@@ -7,11 +7,12 @@ address, so each route is added to every non-loopback HTTPS server, and one serv
 from __future__ import annotations
 
 import copy
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from typing import Any
 
 from gitmesh.core.model.mesh import Json
+from gitmesh.host.adapters.edge_proxy import FrontProxy, with_forwarded_client
 from gitmesh.trust.shortcuts import fingerprint
 
 Routes = Mapping[str, Mapping[str, Json]]
@@ -19,6 +20,7 @@ Routes = Mapping[str, Mapping[str, Json]]
 
 _ID_PREFIX = "gitmesh-"
 _NOT_FOUND_GROUP = "gitmesh_not_found"
+_PROXIED_SERVER = "gitmesh_proxied"
 OWN_SERVER = "gitmesh"
 """The server that is added if no server listens on all addresses. A module may define it instead."""
 STREAM_CLOSE_DELAY = "stream_close_delay"
@@ -55,12 +57,32 @@ def https_port(config: Any) -> int:
     return int(_nested_object(config, "apps", "http").get("https_port", 443))
 
 
-def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, rewrite: bool = False) -> Any:
+def with_routes(
+    config: Any,
+    routes: Routes,
+    removed: Collection[str] = (),
+    *,
+    rewrite: bool = False,
+    proxy: FrontProxy | None = None,
+) -> Any:
     """Return a copy of `config` with `routes` and without the routes of the `removed` identities.
 
-    An existing route that differs only in `STREAM_CLOSE_DELAY` is kept unless `rewrite` is set.
+    An existing route that differs only in `STREAM_CLOSE_DELAY` is kept unless `rewrite` is set. Behind a
+    `proxy`, the routes move from the HTTPS servers to one HTTP server.
     """
     config = copy.deepcopy(config)
+    proxied = _servers(config).pop(_PROXIED_SERVER, {})
+    if proxy is None:
+        return _set_https_routes(config, routes, removed, rewrite=rewrite)
+    config = _set_https_routes(config or {}, {}, {*routes, *removed}, rewrite=rewrite)
+    before = [each for each in proxied.get("routes", ()) if _route_owner(each)]
+    desired = with_forwarded_client(_by_id(routes, ""))
+    after = _in_match_order(_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite))
+    _create_object(config, "apps", "http", "servers")[_PROXIED_SERVER] = proxy.server(after)
+    return config
+
+
+def _set_https_routes(config: Any, routes: Routes, removed: Collection[str], *, rewrite: bool) -> Any:
     port = https_port(config)
     hosts = {name: [*_listen_addresses(each, port)] for name, each in _servers(config).items()}
     main_server = next((name for name, at in hosts.items() if any(map(_is_wildcard_address, at))), None)
@@ -77,19 +99,28 @@ def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, r
     for name, found in _servers(config).items():
         suffix = "" if name == main_server else f".{name}"  # IDs must be unique
         reached = name == main_server or not all(map(_is_loopback, hosts[name]))
-        ids = {owner: f"{_ID_PREFIX}{owner}{suffix}" for owner in routes if reached}
         before = found.get("routes") or []
-        desired = {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}
-        after = [*_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite)]
-        after.sort(key=_path_length, reverse=True)  # Caddy uses the first match
-        # Caddy's default for a path without a route is an empty response with status 200.
-        if partial := {host for each in filter(_path_length, after) for host in each["match"][0]["host"]}:
-            handle = [{"handler": "static_response", "status_code": 404}]
-            after.append({"group": _NOT_FOUND_GROUP, "match": [{"host": sorted(partial)}], "handle": handle})
+        desired = _by_id(routes, suffix) if reached else {}
+        after = _in_match_order(_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite))
         if after != before:
             found["routes"] = after
     _load_certificates(config)
     return config
+
+
+def _by_id(routes: Routes, suffix: str) -> dict[str, dict[str, Json]]:
+    ids = {owner: f"{_ID_PREFIX}{owner}{suffix}" for owner in routes}
+    return {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}
+
+
+def _in_match_order(routes: Iterable[Any]) -> list[Any]:
+    """Return the routes with the longest paths first, because Caddy uses the first match."""
+    ordered = sorted(routes, key=_path_length, reverse=True)
+    # Caddy's default for a path without a route is an empty response with status 200.
+    if partial := {host for each in filter(_path_length, ordered) for host in each["match"][0]["host"]}:
+        handle = [{"handler": "static_response", "status_code": 404}]
+        ordered.append({"group": _NOT_FOUND_GROUP, "match": [{"host": sorted(partial)}], "handle": handle})
+    return ordered
 
 
 def _path_length(route: Mapping[str, Any]) -> int:

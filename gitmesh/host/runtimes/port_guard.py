@@ -142,9 +142,9 @@ def _port_rules(address: str, port: int, bridges: Collection[str], sources: Coll
 
 
 def _address_matches(field: str, host: str) -> list[str]:
-    """Return a match for each address of a node. Names are resolved now, as DNS may be down at boot."""
+    """Return a match for each address or network. Names are resolved now, as DNS may be down at boot."""
     try:
-        found = {str(each[4][0]) for each in socket.getaddrinfo(host, None)}
+        found = {host} if "/" in host else {str(each[4][0]) for each in socket.getaddrinfo(host, None)}
     except OSError as error:
         raise ContainerError(f"cannot resolve {host}: {error.strerror}") from None
     return [f"{'ip6' if ':' in each else 'ip'} {field} {each}" for each in sorted(found)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Set
 from functools import cache
+from ipaddress import ip_network
 from pathlib import Path
 
 import tzdata  # type: ignore[import-untyped]  # no stubs; only its path is used
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, range_problem
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.ids import module_of
@@ -95,6 +97,11 @@ def backup_of(settings: Mapping[str, Json]) -> BackupSettings | None:
     return decode(BackupSettings, settings["backup"]) if "backup" in settings else None
 
 
+def proxy_ranges_of(settings: Mapping[str, Json]) -> tuple[str, ...]:
+    """Return the valid ranges of `behind-proxy` in CIDR notation."""
+    return tuple(str(ip_network(each)) for each in settings.get(BEHIND_PROXY, ()) if not range_problem(each))
+
+
 def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:
     """Return the notification targets by name. A single string is named `default`."""
     notify = settings.get("notify", {})
@@ -102,9 +109,13 @@ def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:
 
 
 def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
-    """Yield refusals for redefined built-in seats and an invalid remote, time zone or domain."""
+    """Yield refusals for redefined built-in seats and an invalid remote, proxy, time zone or domain."""
     yield from _check_seats(settings)
     yield from _check_remotes(settings)
+    for index, each in enumerate(settings.get(BEHIND_PROXY, ())):
+        if problem := range_problem(each):
+            at = At(FILE, (BEHIND_PROXY, index), value=True)
+            yield _mesh_refusal(problem, at, "list only the addresses from which the proxy connects")
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")
     if zone not in time_zones():
         yield _invalid_value_refusal("timezone", f"unknown time zone `{zone}`", suggest_time_zone(zone))

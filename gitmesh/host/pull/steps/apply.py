@@ -18,6 +18,7 @@ from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
@@ -99,7 +100,7 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
     """Guard the declared ports, and those of services that still run here, as they do during a move."""
     if not runtime.starts_containers:
         return []
-    specs = dict(declaration.assignments)
+    specs = dict(with_running_edge(node, declaration).assignments)
     tunnel = None if declaration.wireguard is None else declaration.address
     try:
         for id_ in set(node.applied_ids()) - specs.keys() if node.root.exists(GUARD_SCRIPT) else ():

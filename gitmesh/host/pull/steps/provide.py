@@ -29,6 +29,7 @@ from gitmesh.host.providers.sign_in import sign_in_all
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import last_answers
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.foreign_containers import list_local_containers
@@ -84,7 +85,7 @@ def _reconcile_consumers(
 
     Consumers are recorded first, so that a killed pull leaves no untracked resource.
     """
-    declaration, verified = bundle.declaration, bundle.verified
+    declaration, verified = with_running_edge(node, bundle.declaration), bundle.verified
     running, enter = applied.summary.running, applied.runtime.enter
 
     def to_vault(secret: str, value: Secret) -> str:

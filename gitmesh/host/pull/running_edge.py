@@ -1,0 +1,38 @@
+"""Keep an edge's routes and port guard in step with its container while `behind-proxy` changes.
+
+The change is rolled back if another program has the new ports. Following the declaration would then move
+every route to a port that is not published, or leave the proxy's port unguarded.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.host.pull.local_node import LocalNode
+
+
+def with_running_edge(node: LocalNode, declaration: Declaration) -> Declaration:
+    """Return the declaration, with the adapter options and guards that suit each edge's actual ports."""
+    specs = dict(declaration.assignments)
+    for id_, spec in declaration.assignments.items():
+        running = _earlier_edge(node, id_) if "route" in spec.provides else None
+        if running is None:
+            continue
+        route, options = spec.provides["route"], running.provides["route"].options
+        if (BEHIND_PROXY in options) != (BEHIND_PROXY in route.options):
+            route = replace(route, options=options)
+        guards = {(each.address, each.port): each for each in (*running.guards, *spec.guards)}
+        specs[id_] = replace(spec, provides={**spec.provides, "route": route}, guards=tuple(guards.values()))
+    return replace(declaration, assignments=specs)
+
+
+def _earlier_edge(node: LocalNode, id_: str) -> AssignmentSpec | None:
+    """Return the spec that an edge runs from, or None if that is the newest."""
+    applied = node.state.applied().assignments.get(id_)
+    if applied is None or applied.bundle == node.state.accepted_name():
+        return None
+    earlier = node.applied_declaration(id_)
+    spec = earlier.assignments.get(id_) if earlier else None
+    return spec if spec and "route" in spec.provides else None
