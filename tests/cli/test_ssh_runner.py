@@ -12,7 +12,14 @@ from threading import Thread
 import pytest
 
 from gitmesh.app.nodes.access import Route
-from gitmesh.app.nodes.ssh import LoginRejectedError, SshError, UnreachableError, root_command, run_as_root
+from gitmesh.app.nodes.ssh import (
+    HostDownError,
+    LoginRejectedError,
+    SshError,
+    UnreachableError,
+    root_command,
+    run_as_root,
+)
 from tests.real import require
 from tests.repo.sshd import keypair, serve
 
@@ -20,6 +27,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.real]
 _CONFIG = """\
 Host closed
   Port {closed}
+Host behind-closed
+  ProxyJump closed
 Host unknown-host-key
   HostKeyAlias other
 Host stranger forced git-only
@@ -45,14 +54,14 @@ def options(tmp_path: Path) -> Iterator[tuple[str, ...]]:
             print(keypair(tmp_path, "operator"), file=keys)
         config = tmp_path / "config"
         config.write_text(_CONFIG.format(folder=tmp_path, port=server.port, closed=closed.getsockname()[1]))
-        yield "-F", str(config), "-o", "ControlPath=none"
+        yield "-F", str(config), "-o", "ControlPersist=1"
 
 
 @pytest.mark.parametrize("jump", ["", "jump"])
 @pytest.mark.parametrize(
     ("host", "error", "reason"),
     [
-        ("closed", UnreachableError, "Connection refused"),
+        ("closed", HostDownError, "Connection refused"),
         ("stranger", LoginRejectedError, "Permission denied"),
         ("unknown-host-key", LoginRejectedError, "Host key"),
         ("forced", LoginRejectedError, "Log in as admin"),
@@ -65,6 +74,22 @@ def test_failed_login(
     with pytest.raises(error) as caught:
         run_as_root(Route(host, jump), ["true"], options=options)
     assert reason in caught.value.reason
+
+
+@pytest.mark.parametrize(
+    ("route", "error", "reason"),
+    [
+        (Route("node", "closed"), UnreachableError, "Connection refused"),
+        (Route("behind-closed"), UnreachableError, "Connection refused"),
+        (Route("node", "stranger"), LoginRejectedError, "Permission denied"),
+    ],
+)
+def test_failed_jump_host_does_not_mean_that_the_node_is_down(
+    options: tuple[str, ...], route: Route, error: type[SshError], reason: str
+) -> None:
+    with pytest.raises(SshError) as caught:
+        run_as_root(route, ["true"], options=options)
+    assert caught.type is error and reason in caught.value.reason
 
 
 def test_failed_program_is_not_a_failed_login(options: tuple[str, ...]) -> None:

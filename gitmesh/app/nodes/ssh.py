@@ -40,6 +40,8 @@ _OTHER_REJECTIONS = re.compile(
 )
 _PROXY_CLOSED = re.compile(r"UNKNOWN port 65535|^kex_exchange_identification|^stdio forwarding failed")
 """The lines that ssh prints after the cause of a jump host's failure."""
+_CONNECT_FAILED, _FORWARD_FAILED = "ssh: connect to host ", "open failed: connect failed"
+"""The messages for a failed connection to the first hop, and from a jump host to the next."""
 
 
 class SshError(CommandError):
@@ -52,6 +54,14 @@ class SshError(CommandError):
 
 class UnreachableError(SshError):
     """No SSH server responded, or the connection was lost."""
+
+
+class HostDownError(UnreachableError):
+    """The machine's own address accepted no connection. A failure of DNS or a jump host is not this error."""
+
+
+class _ProxyClosedError(UnreachableError):
+    """A jump host or proxy ended the connection, and its reason is unknown."""
 
 
 class LoginRejectedError(SshError):
@@ -67,7 +77,17 @@ def run_as_root(
     timeout: float | None = None,
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a program and return its exit code and output. Raises `SshError` and `TimeoutExpired`."""
-    command = root_command(route, words, options)
+    try:
+        return _run_once(route, root_command(route, words, options), stdin, timeout)
+    except _ProxyClosedError:
+        # For a shared login, ssh discards the jump host's messages. The program has not started yet.
+        unshared = (*options, "-o", "ControlPath=none")
+        return _run_once(route, root_command(route, words, unshared), stdin, timeout)
+
+
+def _run_once(
+    route: Route, command: Sequence[str], stdin: bytes, timeout: float | None
+) -> subprocess.CompletedProcess[bytes]:
     # A shared login outlives ssh, and would keep a pipe open.
     with TemporaryFile() as errors, missing_ssh_errors():
         done = subprocess.run(
@@ -97,7 +117,7 @@ def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> 
     if has_started:
         raise UnreachableError(f"the command on {host} did not finish", "the SSH connection was lost", login)
     lines = [line.strip() for line in text.splitlines() if line.strip()]
-    causes = [line for line in lines if not _PROXY_CLOSED.search(line)] or lines
+    causes = [line for line in lines if not _PROXY_CLOSED.search(line)]
     reason = causes[-1] if causes else f"exit code {code}"
     if code != _SSH_FAILED:
         if "sudo" in reason:
@@ -110,7 +130,12 @@ def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> 
             raise LoginRejectedError(f"cannot log in to {host} with an SSH key", line, fix)
         if _OTHER_REJECTIONS.match(line):
             raise LoginRejectedError(f"cannot log in to {host}", line, login)
-    raise UnreachableError(f"cannot reach {host} over SSH", reason, login)
+    problem, has_proxy = f"cannot reach {host} over SSH", causes != lines
+    if has_proxy and not causes:
+        raise _ProxyClosedError(problem, "the jump host or proxy closed the connection", login)
+    if (_FORWARD_FAILED if has_proxy else _CONNECT_FAILED) in reason:
+        raise HostDownError(problem, reason, login)
+    raise UnreachableError(problem, reason, login)
 
 
 def gitmesh_words(arguments: Sequence[str]) -> list[str]:

@@ -10,7 +10,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import Route, route_in, ssh_settings
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh import LoginRejectedError
+from gitmesh.app.nodes.ssh import HostDownError, LoginRejectedError, SshError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.host.node.installation import NODE_FILE
 
@@ -27,12 +27,15 @@ def find_node(checkout: Checkout, name: str, new_host: str) -> Route:
     route = route_in(checkout, name)
     try:
         ShellStep(route, is_node).run()
-    except LoginRejectedError:
+    except LoginRejectedError as rejected:
         user = ssh_settings(new_host).get("user", "root")
         as_user = Route(_with_user(route.host, user), _with_user(route.jump, user))
         if as_user == route:
             raise
-        ShellStep(as_user, is_node).run()
+        try:
+            ShellStep(as_user, is_node).run()
+        except HostDownError:  # a firewall may block this computer after the failed login
+            raise rejected from None
         return as_user
     return route
 
@@ -48,8 +51,10 @@ def is_gone(checkout: Checkout, name: str, new_host: str) -> bool:
     """
     try:
         route = find_node(checkout, name, new_host)
-    except LoginRejectedError as error:
-        warn(f"warning: {name} may still be running, because an SSH server responded\n  {error.message}")
+    except HostDownError:
+        return True
+    except SshError as error:
+        warn(f"warning: cannot check whether {name} is off\n  {error.message}")
         return False
     except CommandError:
         return True

@@ -82,7 +82,7 @@ class RecoveryPlan(Struct, kw_only=True):
     services: tuple[LostService, ...]
     origin_name: str = "origin"
     unverified: tuple[str, ...] = ()
-    """The lost nodes at whose address a machine responded, but rejected the login."""
+    """The lost nodes that may still run, because they rejected the login or no route to them works."""
     done: list[str] = []
     commit: str = ""
     """The latest commit of this recovery, which leaves main when it is proposed."""

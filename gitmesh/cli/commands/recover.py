@@ -92,7 +92,7 @@ def recover(
     def review(folder: Path, plan: RecoveryPlan) -> None:
         click.echo("\n".join(map(safe, _describe(folder, plan))))
         for name in plan.unverified:
-            click.echo(f"{name} may still be running: a machine responds at its address.", err=True)
+            click.echo(f"{name} may still be running: it could not be checked over SSH.", err=True)
         if not (
             yes or confirm("Are the lost machines permanently off?", UsageError("pass --yes to confirm"))
         ):

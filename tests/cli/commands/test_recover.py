@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh import LoginRejectedError, UnreachableError
+from gitmesh.app.nodes.ssh import HostDownError, LoginRejectedError, UnreachableError
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
 from gitmesh.app.recover.old_nodes import is_gone
@@ -161,7 +161,9 @@ def test_running_node_is_found_after_a_move_to_a_forge(world: World, monkeypatch
 @pytest.mark.parametrize(
     ("root", "admin", "expected"),
     [
-        (UnreachableError, None, "off"),
+        (HostDownError, None, "off"),
+        (UnreachableError, None, "unverified"),
+        (LoginRejectedError, HostDownError, "unverified"),
         (LoginRejectedError, None, "running"),
         (LoginRejectedError, LoginRejectedError, "unverified"),
     ],
