@@ -34,6 +34,8 @@ PACKAGES = (
     "skopeo",  # for workstations that lack it
     "nftables",  # netavark on Debian 13 needs this to start containers, but only recommends it
 )
+_OPTIONAL_PACKAGES = {"skopeo"}
+"""A node runs without these, so a broken apt does not block its upgrade."""
 USERSPACE_WIREGUARD = "wireguard-go"
 _MIN_VERSIONS = {"podman": (4, 3), "python3-venv": (3, 11)}
 _SUITABLE_SYSTEMS = "Debian 12, Ubuntu 24.04 or a later release"
@@ -146,6 +148,10 @@ class Survey(Struct, frozen=True):
         """Return whether the machine is enrolled, as opposed to fresh or holding an unpacked backup."""
         return bool(self.one("root")) and not self.one("restored")
 
+    def needs_apt(self) -> bool:
+        """Return whether apt must work: the machine is not a node yet, or lacks a required package."""
+        return not self.is_node() or bool(set(self.all("lacks")) - _OPTIONAL_PACKAGES)
+
     def needs_gitmesh(self) -> bool:
         """Return whether gitmesh is missing, or the copy in `VENV` is broken or differs from this one.
 
@@ -161,7 +167,9 @@ class Survey(Struct, frozen=True):
 def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
     """Yield the reasons why the machine cannot become a node."""
     if survey.one("user") != "0":
-        yield Obstacle("you are not the root user on the machine", "run this command as root")
+        # pipx installs outside sudo's PATH.
+        fix = 'run this command as root: sudo "$(command -v gitmesh)" …'
+        yield Obstacle("you are not the root user on the machine", fix)
     if not survey.is_node():  # a node that works despite these limits must stay upgradable
         yield from _platform_obstacles(survey)
     if not survey.one("systemd"):
@@ -184,6 +192,11 @@ def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
         yield Obstacle(
             problem, "upgrade locally, from a clone of that gitmesh version: pipx install --force ."
         )
+    if survey.needs_apt():
+        yield from _apt_obstacles(survey)
+
+
+def _apt_obstacles(survey: Survey) -> Iterator[Obstacle]:
     if survey.one("package-manager"):
         yield Obstacle(
             f"the machine runs {survey.one('system') or 'an unknown system'}, which has no apt",
@@ -240,16 +253,18 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
     The machine's own pip downloads the locked dependencies, so the wheels match its Python.
     """
     host = survey.route
-    if missing := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
+    missing = [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]
+    if missing and (survey.needs_apt() or survey.needs_gitmesh()):
+        on_failure = "" if survey.needs_apt() else " || true"
         wait = "" if survey.host == HERE else _AWAIT_CLOUD_INIT  # cloud-init may be running this command
         yield ShellStep(
             host,
             # On Ubuntu, needrestart restarts services without asking.
             "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1\n"
-            f"{wait}{_DEFINE_APT}apt_get update\n"
+            f"{wait}{_DEFINE_APT}apt_get update{on_failure}\n"
             "dpkg --configure --pending || true\n"  # finish an interrupted install
             "apt_get -o Dpkg::Options::=--force-confold "
-            f"install --no-install-recommends {' '.join(missing)}",
+            f"install --no-install-recommends {' '.join(missing)}{on_failure}",
             purpose="Install system packages. This is the slowest step.",
         )
     if not survey.needs_gitmesh():

@@ -34,7 +34,7 @@ def through_vault_node(clone: Path, registries: Mapping[str, Registry]) -> Mappi
         warn(f"cannot use skopeo on {node}: {error}")
         return registries
     if probe.returncode:
-        warn(f"skopeo is not installed on {node}; upgrading gitmesh on that node installs it")
+        warn(f"skopeo is not installed on {node}; run there: sudo apt-get install skopeo")
         return registries
     return registry.RemoteRegistries(registries, run)
 

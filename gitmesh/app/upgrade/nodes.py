@@ -85,7 +85,7 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> Inspected
     if obstacles := tuple(_find_obstacles(checkout, name, survey, health)):
         return InspectedNode(name, Readiness.BLOCKED, health.version, obstacles=obstacles)
 
-    is_current = health.version == __version__ and not survey.needs_gitmesh() and not survey.all("lacks")
+    is_current = health.version == __version__ and not survey.needs_gitmesh() and not survey.needs_apt()
     return InspectedNode(
         name, Readiness.CURRENT if is_current else Readiness.OUTDATED, health.version, survey
     )
