@@ -73,11 +73,13 @@ def reject_assignment_id(ctx: click.Context, _: click.Parameter, module: str) ->
     return module
 
 
-wait_option = click.option(
-    "--wait",
-    type=click.IntRange(0),
-    default=120,
-    show_default=True,
-    metavar="MINUTES",
-    help="Wait up to MINUTES for the restored services to run.",
-)
+def wait_option(awaited: str, *, default: int = 15, minimum: int = 0) -> Callable[[Command], Command]:
+    """Return the `--wait MINUTES` option. `awaited` completes its help text."""
+    return click.option(
+        "--wait",
+        type=click.IntRange(minimum),
+        default=default,
+        show_default=True,
+        metavar="MINUTES",
+        help=f"Wait up to MINUTES for {awaited}.",
+    )

@@ -18,7 +18,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive, read_secret_input
 from gitmesh.core.plan.mesh_plan import MeshPlan
@@ -35,14 +35,7 @@ from gitmesh.trust.secret import Secret
 )
 @assign_options
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
-@click.option(
-    "--wait",
-    type=click.IntRange(0),
-    default=15,
-    show_default=True,
-    metavar="MINUTES",
-    help="Wait up to MINUTES for the service to respond.",
-)
+@wait_option("the service to respond")
 @click.option("--on", metavar="HOST", help="SSH address of the vault node, for reading the initial password.")
 @click.option(
     "--no-password", is_flag=True, help="Do not print the initial password. Use this if the output is logged."

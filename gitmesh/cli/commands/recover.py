@@ -63,7 +63,7 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     help="The first trust root's digest, if your key never signed a trust root.",
 )
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@wait_option
+@wait_option("the restored services to run", default=120)
 @click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
 )

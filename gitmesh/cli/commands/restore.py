@@ -41,7 +41,7 @@ _PROGRESS_SECONDS = 15
 )
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
-@wait_option
+@wait_option("the restored services to run", default=120)
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
 @on_option
 @repo_option

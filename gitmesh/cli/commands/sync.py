@@ -12,7 +12,7 @@ from time import monotonic
 import click
 
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.report.safe import safe
 
@@ -28,14 +28,7 @@ _VERDICTS = {
 
 @click.command(epilog="Example: gitmesh sync gitea")
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=completers.nodes_and_services)
-@click.option(
-    "--wait",
-    type=click.IntRange(1),
-    default=15,
-    show_default=True,
-    metavar="MINUTES",
-    help="Wait up to MINUTES for the outcome.",
-)
+@wait_option("the outcome", minimum=1)
 @repo_option
 @format_option
 def sync(names: Sequence[str], wait: int, repo: Path | None, form: str) -> None:

@@ -13,7 +13,7 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.report.safe import safe
@@ -25,14 +25,7 @@ _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-appr
 @click.argument("names", nargs=-1, metavar="[NODE]...", shell_complete=completers.nodes)
 @click.option("--dry-run", is_flag=True, help="Only inspect the nodes and print the plan.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@click.option(
-    "--wait",
-    type=click.IntRange(1),
-    default=15,
-    show_default=True,
-    metavar="MINUTES",
-    help="Wait up to MINUTES for each deployment.",
-)
+@wait_option("each deployment", minimum=1)
 @repo_option
 @format_option
 def upgrade(names: Sequence[str], dry_run: bool, yes: bool, wait: int, repo: Path | None, form: str) -> None:
