@@ -13,6 +13,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.this_machine import file_error
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import fetch_files, operator_access
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
@@ -207,7 +208,7 @@ def _load_roots_and_mailbox(
         if repo is None:
             return *_fetch_pinned_roots(installation), mailbox
     checkout = open_mesh(repo)
-    url = mailbox or checkout.mesh.mailbox
+    url = mailbox or mailbox_url(checkout.folder, checkout.mesh.origin, checkout.mesh.mailbox)
     if not url:
         raise UsageError(
             "mesh.yaml defines no mailbox, and --mailbox was not passed",

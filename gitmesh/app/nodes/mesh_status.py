@@ -19,7 +19,7 @@ from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_ind
 from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
 from gitmesh.app.workspace.fetch_cache import with_fetch_cache
-from gitmesh.app.workspace.local_git import clone_origin_url, remote_branch_files
+from gitmesh.app.workspace.local_git import clone_origin_url, mailbox_url, remote_branch_files
 from gitmesh.app.workspace.origin import moved_origin_error, open_origin, operator_access
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
@@ -207,7 +207,7 @@ def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool)
         )
     newest_root(checkout.files)  # report a missing genesis instead of a missing deployment
     origin = clone_origin_url(checkout.folder) or mesh.origin
-    mailbox = origin if mesh.mailbox == mesh.origin else mesh.mailbox
+    mailbox = mailbox_url(checkout.folder, mesh.origin, mesh.mailbox)
     access = operator_access(checkout.folder, credentials)
     fetched = with_fetch_cache(
         checkout.folder,
