@@ -17,6 +17,7 @@ from gitmesh.app.bundled import bundled_consumers, superseded_image_notes, untes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import Route, route_to
 from gitmesh.app.nodes.await_service import await_service
+from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.workspace.add_commit import AddCommit
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
@@ -196,6 +197,8 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
         return AddResult(result="running", assignment=id_)
     user, secret = first_login(resolution, id_)
     notes = list(_local_name_notes(site, visit))
+    if site.edge_url and visit.unforwarded:
+        notes += [f"warning: {visit.unforwarded}", proxy_instructions(site.name, site.edge_url)]
     return AddResult(
         result="running", assignment=id_, address=site.url, user=user, secret=secret, notes=notes
     )
@@ -208,7 +211,7 @@ def _local_name_notes(site: Site, visit: SiteProbe) -> Iterator[str]:
             f"this machine cannot resolve {site.name}\n"
             f"point the name to {site.address} in your DNS or /etc/hosts"
         )
-    if visit.untrusted:
+    if visit.untrusted and not site.edge_url:
         yield (
             "The certificate was issued by Caddy's own authority, so browsers will warn that the "
             "connection is not private.\n"

@@ -5,9 +5,11 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
+from ipaddress import ip_network
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.node_token import is_valid_name
@@ -15,10 +17,12 @@ from gitmesh.app.nodes.install import Survey, refuse_obstacles
 from gitmesh.app.nodes.preflight import (
     FirstMachine,
     find_obstacles,
+    free_proxy_port,
     mesh_name,
     ssh_address,
     survey_first_node,
 )
+from gitmesh.core.model.behind_proxy import proxy_port, range_problem
 from gitmesh.core.model.ids import NAME
 
 _LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
@@ -53,6 +57,17 @@ class StartOptions(Struct, frozen=True, kw_only=True):
     email: str | None
     folder: Path | None
     dns_check: bool
+    behind_proxy: str | None
+
+    def proxy_ranges(self) -> tuple[str, ...]:
+        """Return the ranges of --behind-proxy in CIDR notation. Raises `UsageError`."""
+        if self.behind_proxy is None:
+            return ()
+        ranges = [each.strip() for each in self.behind_proxy.split(",")]
+        for each in ranges:
+            if problem := range_problem(each):
+                raise UsageError(f"--behind-proxy: {problem}\n  for a proxy on the server, pass 127.0.0.1")
+        return tuple(str(ip_network(each)) for each in ranges)
 
     @property
     def mesh_name(self) -> str:
@@ -64,6 +79,7 @@ def inspect_machine(options: StartOptions) -> Survey:
     """Validate the options and survey the machine, changing nothing. Raises `CommandError`."""
     given = {f"--{name}": getattr(options, name) for name in ("name", "node", "public", "address", "email")}
     check_formats({"DOMAIN": options.domain, "HOST": options.host, **given})
+    options.proxy_ranges()
     if options.folder is not None and not (parent := options.folder.resolve().parent).is_dir():
         raise UsageError(f"folder {parent} does not exist", shlex.join(["mkdir", "-p", str(parent)]))
     return survey_first_node(options.host, options.mesh_name)
@@ -98,8 +114,19 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
         folder=_mesh_folder(options.folder, name),
         keys=Path.home() / ".gitmesh" / name,
     )
+    first = _with_proxy(first, options.proxy_ranges(), survey)
     refuse_obstacles(list(find_obstacles(first, survey, options.dns_check)))
     return first, survey
+
+
+def _with_proxy(first: FirstMachine, ranges: tuple[str, ...], survey: Survey) -> FirstMachine:
+    """Return the settings with the proxy's ranges and port. A repeated run keeps those of its mesh."""
+    port = None
+    if mesh := first.existing_mesh():
+        ranges, port = ranges or mesh.behind_proxy, proxy_port(mesh)
+    if not ranges:
+        return first
+    return replace(first, behind_proxy=ranges, proxy_port=port or free_proxy_port(survey))
 
 
 def check_formats(values: Mapping[str, str | None]) -> None:

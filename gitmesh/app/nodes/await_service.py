@@ -56,9 +56,12 @@ def _probe_if_running(status: MeshStatus, id_: str, site: Site | None) -> SitePr
     applied = any(each.assignments.get(id_) == APPLIED for each in status.nodes)
     if not (applied and _node_has_deployed_main(status, id_)):
         return None
-    if site is not None:
-        return site.visit()
-    return None if any(id_ in each.concerns for each in _relevant_causes(status, id_, site)) else SiteProbe()
+    probe = site.visit() if site else SiteProbe()
+    if site and not probe.unforwarded:
+        return probe
+    # Without a response from the service, only the status shows whether it works.
+    needed = {id_, site.edge} if site else {id_}
+    return None if any(needed & each.concerns for each in _relevant_causes(status, id_, site)) else probe
 
 
 def _waiting_reasons(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> list[str]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 import shutil
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,9 +18,11 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
 from gitmesh.app.nodes.access import HERE, ssh_settings
 from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
+from gitmesh.app.nodes.proxy_setup import GUIDE
 from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
 from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_loopback
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.host.node.enrolment import TIMER, UNITS
 from gitmesh.host.node.home import ETC
@@ -70,6 +74,13 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
     email: str
     folder: Path
     keys: Path
+    behind_proxy: tuple[str, ...] = ()
+    proxy_port: int | None = None
+
+    @property
+    def proxy_setting(self) -> str:
+        """Return the line of mesh.yaml that lists the proxy's addresses."""
+        return f"{BEHIND_PROXY}: {json.dumps(self.behind_proxy)}"
 
     @property
     def repo(self) -> str:
@@ -139,6 +150,8 @@ def ssh_address(survey: Survey) -> tuple[str, str]:
 def find_obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstacle]:
     """Yield every problem that prevents setup. If `dns` is set, include a domain that resolves elsewhere."""
     yield from machine_obstacles(survey)
+    alternative = "to keep a reverse proxy that runs there, pass --behind-proxy 127.0.0.1"
+    yield from port_conflicts(survey, first.proxy_port, alternative)
     yield from machine_conflicts(survey)
     yield from _local_state_conflicts(first)
     yield from _remote_state_conflicts(first, survey)
@@ -146,21 +159,34 @@ def find_obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[O
         yield Obstacle(
             "git is not installed on this computer", "apt-get install git; on a Mac: xcode-select --install"
         )
-    resolved = _resolve_host(f"any-name.{first.domain}") if dns else set()
+    resolved = _resolve_host(f"any-name.{first.domain}") if dns and not first.behind_proxy else set()
     if resolved and not resolved & {*_resolve_host(first.public), *survey.all("address")}:
         yield Obstacle(
             f"*.{first.domain} resolves to {', '.join(sorted(resolved))} instead of {first.public}",
-            "change the DNS record; if a proxy or router forwards the traffic, pass --no-dns-check",
+            "change the DNS record; behind a router, pass --no-dns-check; behind a proxy, --behind-proxy",
         )
 
 
+def free_proxy_port(survey: Survey) -> int:
+    return next(port for port in count(DEFAULT_PORT) if not _is_port_taken(survey, port))
+
+
+def _is_port_taken(survey: Survey, port: int) -> bool:
+    return f"{port:04X}" in survey.all("listens")
+
+
+def port_conflicts(survey: Survey, proxy_port: int | None, alternative: str) -> Iterator[Obstacle]:
+    """Yield an obstacle for each busy port that Caddy needs. `alternative` applies to ports 80 and 443."""
+    for port in (proxy_port,) if proxy_port else _WEB_PORTS:
+        if _is_port_taken(survey, port) and not survey.one("root"):
+            fix = f"find the process and stop it: ss -ltnp sport {port}"
+            if not proxy_port:
+                fix += f"\n  or, {alternative} ({GUIDE})"
+            yield Obstacle(f"port {port} is already in use", fix)
+
+
 def machine_conflicts(survey: Survey) -> Iterator[Obstacle]:
-    """Yield obstacles for busy web ports, a conflicting git account or gitmesh, and missing SSH keys."""
-    for port in _WEB_PORTS:
-        if f"{port:04X}" in survey.all("listens") and not survey.one("root"):
-            yield Obstacle(
-                f"port {port} is already in use", f"find the process and stop it: ss -ltnp sport {port}"
-            )
+    """Yield obstacles for a conflicting git account or gitmesh, and missing SSH keys."""
     if (home := survey.one("git-home")) not in ("", GIT_HOME):
         yield Obstacle(
             f"the machine already has a `git` account, with home directory {home}",
@@ -200,6 +226,9 @@ def _local_state_conflicts(first: FirstMachine) -> Iterator[Obstacle]:
     elif first.node not in mesh.nodes:
         way = "pass this machine's current node name with --node"  # a backup may predate a rename
         yield Obstacle(f"{first.folder} has no node `{first.node}`", way)
+    elif set(first.behind_proxy) != set(mesh.behind_proxy):
+        way = f"set `{first.proxy_setting}` in its mesh.yaml, and deploy that change"
+        yield Obstacle(f"--behind-proxy differs from the existing mesh in {first.folder}", way)
 
 
 def _remote_state_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
@@ -256,9 +285,8 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
         yield f"gitmesh has not been tested with {platform}: see {PLATFORMS_DOC}"
     if not _resolve_host(f"any-name.{first.domain}"):
         where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
-        yield (
-            f"*.{first.domain} does not resolve yet: point it, or each site's name, to {first.public} {where}"
-        )
+        target = "your proxy" if first.behind_proxy else first.public
+        yield (f"*.{first.domain} does not resolve yet: point it, or each site's name, to {target} {where}")
     if (old := first.previous_domain()) and (mesh := first.existing_mesh()):
         yield f"the mesh's domain changes from {old} to {first.domain}; its name stays `{first.name}`"
         for id_, assignment in mesh.assignments.items():
@@ -269,14 +297,16 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
                         f"{value} keeps its name; to rename it, run this command, then commit and push: "
                         f"{shlex.join(rename)}"
                     )
-    if first.is_local:
+    if first.behind_proxy and not is_on_loopback(first.behind_proxy):
+        yield f"the proxy's connections to port {first.proxy_port} are unencrypted: use a network that you trust"
+    if first.is_local and not first.behind_proxy:
         yield (
             "local domains use Caddy's own certificate authority: browsers warn of an unknown issuer until "
             "you trust that authority"
         )
     # Until a container publishes a port, ufw drops the probe just as a provider's firewall would.
     can_probe = first.host != HERE and (survey.is_node() or not survey.one("ufw"))
-    for port in _WEB_PORTS:
+    for port in () if first.behind_proxy else _WEB_PORTS:
         if can_probe and not _is_port_reachable(first.public, port):
             yield f"port {port} of {first.public} is unreachable from this computer: open it in the firewall"
     for rule in survey.all("ufw-limits"):

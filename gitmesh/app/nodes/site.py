@@ -12,11 +12,14 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import HERE, Route
+from gitmesh.app.nodes.proxy_setup import edge_url
 from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
+from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
+from gitmesh.host.adapters.edge_proxy import PROBE_HEADER
 from gitmesh.trust.secret import Secret
 
 ADMIN = "admin"
@@ -28,12 +31,14 @@ class SiteProbe(Struct, frozen=True):
     """The result of one request to a site.
 
     `problem` is empty if the site responded. `untrusted` means that this machine does not trust the
-    certificate. `unresolved` means that the name is not in DNS, so the edge's address was used.
+    certificate. `unresolved` means that the name is not in DNS, so the edge's address was used. `unforwarded`
+    explains why the request did not get through the operator's proxy, which waiting would not fix.
     """
 
     problem: str = ""
     untrusted: bool = False
     unresolved: bool = False
+    unforwarded: str = ""
 
 
 class Site(Struct, frozen=True):
@@ -43,6 +48,8 @@ class Site(Struct, frozen=True):
     edge: str
     address: str
     path: str = ""
+    edge_url: str | None = None
+    """The target for the operator's proxy, if the edge is behind one."""
 
     @classmethod
     def of(cls, resolution: Resolution, id_: str) -> Site | None:
@@ -62,6 +69,7 @@ class Site(Struct, frozen=True):
             routes[route],
             node.public or node.address,
             str(values.get(f"{route}.path", "")),
+            edge_url(resolution.mesh) if routes[route] == resolution.holders.get(EDGE_SEAT) else None,
         )
 
     @property
@@ -75,25 +83,32 @@ class Site(Struct, frozen=True):
         """
         local = self.name.endswith(LOCAL_SUFFIXES)
         try:
-            code = self._http_status(self.address if unresolved else self.name, verified=not untrusted)
+            response = self._request(self.address if unresolved else self.name, verified=not untrusted)
         except socket.gaierror:
             if local and not unresolved:
                 return self.visit(untrusted=untrusted, unresolved=True)
-            return SiteProbe(f"{self.name} does not resolve: point it to {node_of(self.edge)} in DNS")
+            target = "your proxy" if self.edge_url else node_of(self.edge)
+            return self._unreached(f"{self.name} does not resolve: point it to {target} in DNS")
         except ssl.SSLCertVerificationError as error:
             if local:
                 return self.visit(untrusted=True, unresolved=unresolved)
-            return SiteProbe(f"{self.url} has no valid certificate: {error.verify_message}")
+            return self._unreached(f"{self.url} has no valid certificate: {error.verify_message}")
         except ssl.SSLError:
-            return SiteProbe(f"{self.url} has no certificate yet")
+            return self._unreached(f"{self.url} has no certificate yet")
         except (OSError, http.client.HTTPException) as error:
-            return SiteProbe(f"{self.url} is not responding: {error}")
+            return self._unreached(f"{self.url} is not responding: {error}")
+        code = response.status
+        if self.edge_url and PROBE_HEADER not in response.headers:
+            return self._unreached(f"{self.url} responds with HTTP {code}, but not from the service")
         return SiteProbe(
             f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unresolved
         )
 
-    def _http_status(self, host: str, *, verified: bool) -> int:
-        """Request the site's front page from `host` and return the HTTP status code."""
+    def _unreached(self, reason: str) -> SiteProbe:
+        return SiteProbe(unforwarded=reason) if self.edge_url else SiteProbe(reason)
+
+    def _request(self, host: str, *, verified: bool) -> http.client.HTTPResponse:
+        """Request the site's front page from `host` and return the closed response."""
         context = ssl.create_default_context()
         if not verified:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -102,9 +117,9 @@ class Site(Struct, frozen=True):
             socket.create_connection((host, 443), _TIMEOUT_SECONDS) as plain,
             context.wrap_socket(plain, server_hostname=self.name) as connection.sock,
         ):
-            connection.request("GET", f"{self.path}/", headers={"Connection": "close"})
+            connection.request("GET", f"{self.path}/", headers={"Connection": "close", PROBE_HEADER: "1"})
             with connection.getresponse() as response:
-                return response.status
+                return response
 
 
 def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | None]:

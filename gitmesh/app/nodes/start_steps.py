@@ -19,6 +19,7 @@ from gitmesh.app.nodes.preflight import (
 )
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.assets import asset
+from gitmesh.core.model.behind_proxy import DEFAULT_PORT, HTTP
 from gitmesh.core.model.declaration import AccountSpec
 from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
 from gitmesh.host.adapters.git import HOOKS, account_line
@@ -204,10 +205,13 @@ def _mesh_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
         init = ["gitmesh", "init", new, "--name", first.name, "--domain", first.domain, "--forge", "bare"]
         init += ["--origin", first.origin, "--approve", "merge", "--node", first.node]
         init += ["--wireguard"] if first.address is None else ["--address", first.address]
+        create = shlex.join(init)
+        if first.behind_proxy:
+            create += f"\necho {shlex.quote(first.proxy_setting)} >> {shlex.quote(new)}/mesh.yaml"
         folder = shlex.quote(f"./{first.folder.name}")
         yield ShellStep(
             first.folder.parent,
-            f"rm -rf {shlex.quote(new)}\n{shlex.join(init)}\n"
+            f"rm -rf {shlex.quote(new)}\n{create}\n"
             f"test ! -e {folder} || rmdir {folder}\nmv {shlex.quote(new)} {folder}",
             purpose="Create the local mesh repository, which defines the nodes and their services.",
         )
@@ -263,6 +267,7 @@ def _node_authorized_keys(first: FirstMachine) -> bytes:
 
 def _assign_steps(first: FirstMachine) -> Iterator[ShellStep]:
     """Yield the steps that assign gitmesh-git, PostgreSQL and Caddy, unless they are assigned."""
+    port = () if first.proxy_port in (None, DEFAULT_PORT) else ("--place", f"{HTTP}={first.proxy_port}")
     for module, (role, *options) in {
         "gitmesh-git": (
             "the manager of the nodes' git accounts",
@@ -274,10 +279,13 @@ def _assign_steps(first: FirstMachine) -> Iterator[ShellStep]:
         ),
         "postgres": ("the mesh's database", "mesh-store"),
         "caddy": (
-            "the public reverse proxy, which obtains TLS certificates",
+            "the router behind your proxy"
+            if first.behind_proxy
+            else "the public reverse proxy, which obtains TLS certificates",
             "mesh-edge",
             "--set",
             f"acme={first.email}",
+            *port,
         ),
     }.items():
         if not (first.folder / "assignments" / first.node / f"{module}.yaml").exists():

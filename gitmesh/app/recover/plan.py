@@ -15,8 +15,20 @@ from gitmesh import fsops
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
 from gitmesh.app.nodes.access import HERE
-from gitmesh.app.nodes.install import Obstacle, installation_steps, machine_obstacles, refuse_obstacles
-from gitmesh.app.nodes.preflight import FirstMachine, machine_conflicts, ssh_address, survey_first_node
+from gitmesh.app.nodes.install import (
+    Obstacle,
+    Survey,
+    installation_steps,
+    machine_obstacles,
+    refuse_obstacles,
+)
+from gitmesh.app.nodes.preflight import (
+    FirstMachine,
+    machine_conflicts,
+    port_conflicts,
+    ssh_address,
+    survey_first_node,
+)
 from gitmesh.app.nodes.shell_steps import StepCallback, run_steps
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
@@ -26,6 +38,7 @@ from gitmesh.app.start import check_formats
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.behind_proxy import proxy_port
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.backup.restic import BackupError, BackupStorage
@@ -83,6 +96,7 @@ class RecoveryPlan(Struct, kw_only=True):
     origin_name: str = "origin"
     unverified: tuple[str, ...] = ()
     """The lost nodes that may still run, because they rejected the login or no route to them works."""
+    proxy_port: int | None = None
     done: list[str] = []
     commit: str = ""
     """The latest commit of this recovery, which leaves main when it is proposed."""
@@ -153,6 +167,7 @@ def prepare_recovery(
                 map(raw_key, newest_root(checkout.files).root.roles.root.keys)
             ):
                 raise UsageError("--key is not a current root key of the mesh")
+            _check_ports(survey, checkout)
             plan = _plan(options, checkout, reader, taken, ssh_address(survey))
         except (BackupError, SopsReadError) as error:
             raise CommandError(f"cannot read the backups from {options.host}: {error}") from None
@@ -162,6 +177,13 @@ def prepare_recovery(
         confirm(folder, plan)
         plan.save(clone)
         return clone.rename(folder).resolve(), plan
+
+
+def _check_ports(survey: Survey, checkout: Checkout) -> None:
+    """Raise `CommandError` if Caddy's ports are taken. Only the mesh in the backup tells which they are."""
+    alternative = "to keep a reverse proxy, stop it during the recovery and set `behind-proxy` afterwards"
+    for each in port_conflicts(survey, proxy_port(checkout.mesh), alternative):
+        raise CommandError(f"{each.problem}; gitmesh is installed, but nothing was restored", each.fix)
 
 
 def _folder_names(mesh: str) -> Iterator[Path]:
@@ -242,6 +264,7 @@ def _plan(
         survivors=survivors,
         services=(*services, *added),
         origin_name=origin,
+        proxy_port=proxy_port(mesh),
         unverified=unverified,
     )
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes import proxy_setup
 from gitmesh.cli.commands.backup import host_key_option, prompt_for_secret, storage_key_option
 from gitmesh.cli.options import format_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -147,6 +148,8 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
 
 def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     yield f"point the DNS records of the lost machines to {plan.public}"
+    if plan.proxy_port:
+        yield f"make your proxy forward to port {plan.proxy_port} of Caddy's node: see {proxy_setup.GUIDE}"
     yield f"cd {shlex.quote(str(folder))} && gitmesh status"
     for node in plan.lost:
         yield f"gitmesh node revoke {node}  # then commit and push; status fails until its secrets rotate"

@@ -14,6 +14,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
+from gitmesh.app.nodes.proxy_setup import edge_url, proxy_instructions
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.nodes.ufw import ufw_step
@@ -45,6 +46,12 @@ from gitmesh.report.safe import safe
     "--dns-check/--no-dns-check",
     default=True,
     help="Stop if *.DOMAIN does not resolve to the machine. Default: enabled.",
+)
+@click.option(
+    "--behind-proxy",
+    metavar="RANGES",
+    help="Serve one HTTP port to your own reverse proxy or tunnel, instead of ports 80 and 443. RANGES are "
+    "the addresses or networks that it connects from, separated by commas, such as 127.0.0.1.",
 )
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
@@ -100,6 +107,8 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
 def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
     click.echo(f"\n{first.name} runs on {first.node}, and each push to main is deployed.")
     mesh = first.existing_mesh()
+    if mesh is not None and (url := edge_url(mesh)):
+        click.echo(proxy_instructions(f"*.{first.domain}", url))
     if mesh is not None and not all(each.holds for each in mesh.assignments.values()):
         return  # the mesh has applications, so this was an upgrade
     click.echo(f"The root key and the recovery key are in {first.keys}.")
@@ -113,13 +122,14 @@ def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
 
 
 def _print_plan(first: FirstMachine, survey: Survey) -> None:
+    ports = f"port {first.proxy_port}, for your proxy" if first.proxy_port else "ports 80 and 443"
     lines = [
         f"{'Updating' if first.existing_mesh() else 'Creating'} the mesh `{first.name}` for {first.domain}.",
         f"{first.public} will be the node `{first.node}`, with:",
         *([f"  the packages {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
         *([f"  this version of gitmesh, in {VENV}"] if survey.needs_gitmesh() else []),
         f"  a `git` account and {first.repo}, to which the login user's SSH keys can push",
-        "  the vault (which generates passwords), PostgreSQL, and Caddy on ports 80 and 443",
+        f"  the vault (which generates passwords), PostgreSQL, and Caddy on {ports}",
         f"On this machine, the mesh repository is {first.folder} and its two keys are in {first.keys}.",
     ]
     if is_restored(survey):
