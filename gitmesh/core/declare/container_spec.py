@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.declare.route_spec import certificate_files
 from gitmesh.core.model.declaration import (
+    DUAL_STACK,
     ContainerSpec,
     FileSpec,
     FillableText,
@@ -188,7 +189,7 @@ class ContainerSpecBuilder(Struct, frozen=True):
         reach = str(asks.get("reach", "mesh"))
         node = self.mesh.nodes[self.assignment.node]
         return PublishSpec(
-            _BIND_ADDRESSES.get(reach, node.address),
+            DUAL_STACK if reach == "public" and node.ipv6 else _BIND_ADDRESSES.get(reach, node.address),
             binding.fields["port"],
             binding.fields["listens"],
             str(asks.get("protocol", "tcp")),

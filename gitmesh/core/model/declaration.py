@@ -135,8 +135,12 @@ class MountSpec(Struct, frozen=True):
     """`directory`, `volume`, `access` or `device`."""
 
 
+DUAL_STACK = "::"
+"""The address of a port that is published on all IPv4 and IPv6 addresses."""
+
+
 class PublishSpec(Struct, frozen=True):
-    """A published port. `address` is the node's private address, 127.0.0.1 or 0.0.0.0, by `reach`."""
+    """A published port. `address` is the node's private address, 127.0.0.1, 0.0.0.0 or `DUAL_STACK`."""
 
     address: str
     port: int
@@ -167,6 +171,11 @@ class ContainerSpec(Struct, frozen=True):
     @property
     def in_host_network(self) -> bool:
         return self.plain.get("network") == "host"
+
+    @property
+    def needs_ipv6(self) -> bool:
+        """Return whether the node must forward IPv6 connections to the container."""
+        return not self.in_host_network and any(each.address == DUAL_STACK for each in self.publish)
 
 
 def in_consumer_folder(container: ContainerSpec, path: str) -> bool:

@@ -406,6 +406,8 @@ class Node(Struct, frozen=True):
     """Whether `address` is on the mesh's WireGuard network."""
     endpoint: str | None = None
     """The `HOST:PORT` to which WireGuard peers connect."""
+    ipv6: bool | None = None
+    """Whether public ports are also published on IPv6. None, the default, means no."""
 
     @property
     def is_member(self) -> bool:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.database_images import database_from_image
 from gitmesh.core.model.declaration import (
+    DUAL_STACK,
     AnswerHole,
     AssignmentSpec,
     ConsumerSpec,
@@ -380,7 +381,10 @@ def _port_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]
         elif key not in old:
             yield Step(Verb.OPEN_PORT, _format_port(new[key]), (new[key].reach,))
         elif old[key] != new[key]:
-            why = (f"from {_format_port(old[key])} {old[key].reach}", f"to {new[key].reach}")
+            why = (
+                f"from {_format_port(old[key])} {_format_reach(old[key])}",
+                f"to {_format_reach(new[key])}",
+            )
             yield Step(Verb.MOVE_PORT, _format_port(new[key]), why)
 
 
@@ -391,6 +395,10 @@ def _published_ports(spec: AssignmentSpec) -> dict[tuple[str, int, str], Publish
         for name, container in spec.containers.items()
         for each in container.publish
     }
+
+
+def _format_reach(spec: PublishSpec) -> str:
+    return f"{spec.reach} with IPv6" if spec.address == DUAL_STACK else spec.reach
 
 
 def _format_port(spec: PublishSpec) -> str:

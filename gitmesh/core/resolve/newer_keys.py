@@ -25,6 +25,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if node := next((each for each in mesh.nodes.values() if each.wireguard), None):
         at = node.at.child("wireguard")
         yield from gate.check(KeyScope.NODE, "wireguard", f"node {node.name}", "the node uses WireGuard", at)
+    if node := next((each for each in mesh.nodes.values() if each.ipv6), None):
+        at = node.at.child("ipv6")
+        yield from gate.check(KeyScope.NODE, "ipv6", f"node {node.name}", "the node uses IPv6", at)
     for assignment in draft.demand.assignments:
         for name in assignment.awaited:
             use, at = f"`{name}` waits for its data", assignment.at.child("from", name)

@@ -32,10 +32,11 @@ from gitmesh.host.pull.git_disk import hosted_repositories
 from gitmesh.host.pull.metrics import metrics_file
 from gitmesh.host.runtimes import init_job_rerun, job_condition, job_results, start_guard
 from gitmesh.host.runtimes.base import FILES, SECRETS
+from gitmesh.host.runtimes.dual_stack import release_forwarding
 from gitmesh.host.runtimes.images import remove_all_images
 from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
 from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
-from gitmesh.host.runtimes.port_guard import install_guard
+from gitmesh.host.runtimes.port_guard import install_guard, is_guest_bridge
 from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
@@ -203,6 +204,7 @@ def uninstall(
         for path in filter(root.exists, map(init_job_rerun.restart_count_file, started)):
             root.remove(path)
         if not kept_in:
+            release_forwarding(root, is_guest_bridge)
             install_guard(root, {})
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)

@@ -34,6 +34,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.installation import known_origin
+from gitmesh.host.node.ipv6 import routable_addresses
 from gitmesh.host.node.markers import expectations
 from gitmesh.host.node.port_probe import Address, PortProbe, Reply, probe_ports
 from gitmesh.host.node.programs import (
@@ -622,12 +623,16 @@ class PodmanRuntime:
             self._units.catch_up(job_service_name(self._owner, filled.id, name), job.spec.schedule)
 
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
-        """Yield notes on manual unit changes and on image health checks that podman does not run."""
+        """Yield notes on manual unit changes, missing IPv6, and image health checks that podman skips."""
         yield from self._units.manual_change_notes(filled.id)
         for name, container in filled.containers.items():
-            instance = self._find_running(filled.id, name) if container.spec.health == "image" else None
+            instance = self._find_running(filled.id, name)
+            if instance is None:
+                continue
+            if container.spec.needs_ipv6 and not routable_addresses(instance.pid):
+                yield f"{name} serves only IPv4, although the node has `ipv6: true`; run `gitmesh doctor`"
             if (
-                instance is not None
+                container.spec.health == "image"
                 and not self._container_details().get(instance.id, ContainerDetails()).has_check
             ):
                 yield (

@@ -20,9 +20,11 @@ from pathlib import Path
 
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.fsops import RootDir
+from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.programs import ContainerError, has_systemd, run, systemctl
 from gitmesh.host.node.routes import ROUTES, default_interfaces
 from gitmesh.host.node.wireguard import INTERFACE
+from gitmesh.host.runtimes import dual_stack
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
 
@@ -61,7 +63,7 @@ table inet {table} {{
     ct status dnat accept
     {direct}
   }}
-}}
+{ipv6}}}
 END
 nft -f /{rules}
 """
@@ -70,7 +72,7 @@ _RESTORE = f"-/bin/sh -c '! test -e /{_RULES} || nft -f /{_RULES}'"
 
 
 def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: str | None) -> dict[str, str]:
-    """Return the script and its drop-ins by path, or nothing if the node has no port to filter.
+    """Return the scripts and drop-ins by path, or nothing if the node has no port to filter.
 
     `tunnel` is the node's WireGuard address, if it has one.
     """
@@ -81,7 +83,9 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: s
         ports = [(each.address, port) for each in consumers for port in each.guarded]
         for at in (*ports, *((each.address, each.port) for each in spec.guards)):
             clients.setdefault(at, set()).add(bridges[id_])
-    if not clients and tunnel is None:
+    # A service that is paused or held may still use IPv6 after the declaration has dropped it.
+    has_ipv6 = dual_stack.any_needs_ipv6(specs.values()) or Path("/", dual_stack.OWNS_FORWARDING).exists()
+    if not clients and tunnel is None and not has_ipv6:
         return {}
     own = [(id_, each) for id_, spec in sorted(specs.items()) for each in spec.guards if each.sources]
     sources = {(each.address, each.port): each.sources for _, each in own}
@@ -102,6 +106,7 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: s
         table=GUARD_TABLE,
         published="\n    ".join(published),
         direct="\n    ".join(direct),
+        ipv6=dual_stack.GUARD_CHAINS if has_ipv6 else "",
     )
     hooks = {
         "nftables.service": "\n".join(
@@ -116,7 +121,14 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: s
         for name in (name for name, each in spec.containers.items() if each.in_host_network):
             hooks[owner.service(id_, name)] = f"ExecStartPre={command}"
     drop_ins = {f"{UNITS}/{unit}.d/{GUARD_DROP_IN}": f"[Service]\n{lines}\n" for unit, lines in hooks.items()}
-    return {GUARD_SCRIPT: script, **drop_ins}
+    connect = {CONNECT_SCRIPT: dual_stack.connect_script(PODMAN)} if has_ipv6 else {}
+    return {GUARD_SCRIPT: script, **connect, **drop_ins}
+
+
+def is_guest_bridge(interface: str) -> bool:
+    """Return whether `interface` leads to this machine's containers or virtual machines."""
+    uplinks = default_interfaces(Path(ROUTES).read_text(errors="replace"))
+    return interface.startswith(_LOCAL_BRIDGES) and interface not in uplinks
 
 
 def _private_rules() -> Iterator[str]:
@@ -156,9 +168,11 @@ def install_guard(root: RootDir, files: Mapping[str, str]) -> None:
         return
     script = files.get(GUARD_SCRIPT, "").encode()
     written = [
-        root.update(path, text.encode(), 0o755 if path == GUARD_SCRIPT else 0o644)
+        root.update(path, text.encode(), 0o755 if path in (GUARD_SCRIPT, CONNECT_SCRIPT) else 0o644)
         for path, text in files.items()
     ]
+    if CONNECT_SCRIPT not in files:
+        root.remove(CONNECT_SCRIPT)
     drop_ins = {f"{UNITS}/{each}/{GUARD_DROP_IN}" for each in root.entries(UNITS) if each.endswith(".d")}
     removed = [each for each in sorted(drop_ins - files.keys()) if root.remove(each)]
     for each in removed:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import (
+    DUAL_STACK,
     ContainerSpec,
     MountSpec,
     PublishSpec,
@@ -143,8 +144,10 @@ def _health_options(spec: ContainerSpec) -> Iterator[tuple[str, str]]:
 
 def _publish_options(port: PublishSpec) -> Iterator[tuple[str, str]]:
     address = f"[{port.address}]" if ":" in port.address else port.address
+    # podman would take `[::]` to mean IPv6 only.
+    outside = port.port if port.address == DUAL_STACK else f"{address}:{port.port}"
     for protocol in port.protocol.split("+"):
-        yield "publish", f"{address}:{port.port}:{port.listens}/{protocol}"
+        yield "publish", f"{outside}:{port.listens}/{protocol}"
 
 
 def _passthrough_options(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:

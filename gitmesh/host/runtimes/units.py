@@ -12,15 +12,18 @@ from enum import Enum, auto
 from typing import assert_never
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh.core.model.frozen_text import UNIT_DESCRIPTION_PREFIX, UNIT_HEADER, UNIT_NOTICE, UNIT_NOTICE_0_1
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
+from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.man_page import DOCUMENTATION
 from gitmesh.host.node.markers import Expectation
 from gitmesh.host.runtimes.base import job_unit_name
+from gitmesh.host.runtimes.dual_stack import subnet_of
 from gitmesh.host.runtimes.init_job_rerun import rerun_init_job_lines
 from gitmesh.host.runtimes.run_options import VOLUME_PREFIX, PodmanOptions, build_run_options
 from gitmesh.host.runtimes.stable_address import LAST_ADDRESS, forget_addresses_command, stable_address_lines
@@ -172,7 +175,12 @@ def assignment_units(owner: MeshOwner, filled: FilledAssignment) -> Iterator[Uni
     for name, container in filled.containers.items():
         needs = resource_units(owner, filled.id, container)
         shared |= {each.name: each for each in needs}
-        containers.append(_container_unit(owner, filled, name, container, needs))
+        unit = _container_unit(owner, filled, name, container, needs)
+        if container.spec.needs_ipv6:
+            network = _ipv6_network_unit(owner, filled.id)
+            shared[network.name] = network
+            unit = _joining_after_start(unit, network)
+        containers.append(unit)
     yield from shared.values()
     yield from containers
 
@@ -211,6 +219,25 @@ def _resource_unit(owner: MeshOwner, assignment: str, kind: UnitKind, name: str)
         unit=about,
         service=ends,
         podman_options=PodmanOptions(owner.labels(assignment), "", ()),
+    )
+
+
+def _ipv6_network_unit(owner: MeshOwner, assignment: str) -> Unit:
+    """Return the unit of the IPv6 network. It has no DNS, because peers may listen only on IPv4."""
+    unit = _resource_unit(owner, assignment, UnitKind.NETWORK, owner.unit(assignment, "public", "ipv6"))
+    options = (*owner.labels(assignment), ("subnet", str(subnet_of(unit.name))), ("disable-dns", "true"))
+    return replace(unit, podman_options=PodmanOptions(options, "", ()))
+
+
+def _joining_after_start(container: Unit, network: Unit) -> Unit:
+    """Return `container` with the lines that connect it to the IPv6 `network`, or else leave it on IPv4."""
+    return replace(
+        container,
+        unit=(*container.unit, *wants_lines(network.service_name)),
+        service=(
+            *container.service,
+            ("ExecStartPost", f"-/{CONNECT_SCRIPT} {network.name} {container.name}"),
+        ),
     )
 
 

@@ -34,6 +34,7 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
         was=settings.get("was"),
         wireguard="wireguard" in settings,
         endpoint=settings.get("wireguard", {}).get("endpoint"),
+        ipv6=settings.get("ipv6"),
     )
 
 

@@ -23,8 +23,9 @@ from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
+from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
-from gitmesh.host.runtimes.port_guard import guard_files, install_guard
+from gitmesh.host.runtimes.port_guard import guard_files, install_guard, is_guest_bridge
 from gitmesh.host.runtimes.units import MeshOwner
 from gitmesh.trust.documents import ApplyFailure
 
@@ -106,6 +107,8 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
         for id_ in set(node.applied_ids()) - specs.keys() if node.root.exists(GUARD_SCRIPT) else ():
             if (earlier := node.applied_declaration(id_)) and id_ in earlier.assignments:
                 specs[id_] = earlier.assignments[id_]
+        if not any_needs_ipv6(specs.values()):
+            release_forwarding(node.root, is_guest_bridge)
         install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs, tunnel))
     except (ContainerError, OSError) as error:
         return [ApplyFailure("nftables", f"cannot close the private ports: {error}")]
