@@ -56,6 +56,14 @@ broken_off() {{
         }} | grep -qx '\\(.*\\) \\1'
     fi
 }} 2> /dev/null
+# Like the pull, compare device numbers. With Rust coreutils, stat's %m differs for bind mounts.
+mount_point() {{
+    path=$(readlink -e "$folder") && device=$(stat --format=%d "$path") || return
+    while test -n "$path" && test "$(stat --format=%d "${{path%/*}}/")" = "$device"; do
+        path=${{path%/*}}
+    done
+    printf '%s\\n' "${{path:-/}}"
+}} 2> /dev/null
 while test $# -ge 2; do
     folder=$1 kept=$2 marker=$1/{MARKER}
     shift 2
@@ -63,7 +71,7 @@ while test $# -ge 2; do
     case $(cat "$kept/expected") in
     '{EXPECT_AWAITED}'*) refuse 'not brought here' ;;
     '{EXPECT_MOUNTED}'*)
-        test "{EXPECT_MOUNTED}$(stat --format=%m "$folder" 2> /dev/null)" = "$(cat "$kept/expected")" ||
+        test "{EXPECT_MOUNTED}$(mount_point)" = "$(cat "$kept/expected")" ||
             refuse 'not mounted'
         ;;
     *)

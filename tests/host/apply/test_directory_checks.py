@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.marker import Marker
 from gitmesh.core.model.declaration import Declaration, DirectorySpec, MountSpec
+from gitmesh.core.model.frozen_text import EXPECT_MOUNTED
 from gitmesh.core.model.record import DataOrigin, Orphan
 from gitmesh.host.apply.purge import purge
 from gitmesh.host.data.manual_copy import interrupted_restore_path
@@ -345,6 +346,18 @@ def test_module_renamed_twice_waits_for_its_data(machine: Machine, settled: str)
     assert waits in called("forge")
     there.rename(machine.path / "srv/forge")
     assert called("forge") == "" and (machine.path / "srv/forge/precious").exists()
+
+
+@pytest.mark.parametrize(
+    ("target", "mount", "code"),
+    [("/proc/1", "/proc", 0), ("/proc/1", "/", 1), ("/proc/missing", "/proc", 1), ("/", "/", 0)],
+)
+def test_start_guard_finds_the_mount_point(tmp_path: Path, target: str, mount: str, code: int) -> None:
+    require(Path("/proc/self").exists(), "nodes run Linux")
+    (tmp_path / "data").symlink_to(target)
+    (tmp_path / "expected").write_text(f"{EXPECT_MOUNTED}{mount}\n")
+    command = ["sh", "-c", start_guard.TEXT, "sh", tmp_path / "data", tmp_path]
+    assert subprocess.run(command).returncode == code
 
 
 def start_guard_output(machine: Machine, quiet: str = "30 seconds ago") -> str:
