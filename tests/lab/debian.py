@@ -73,6 +73,16 @@ def install_packages(machine: Machine, *packages: str) -> None:
     machine.run("sh", "-c", install, within=600)
 
 
+def replace_root_login(machine: Machine) -> None:
+    """Move root's SSH keys to a new user `admin`, who has passwordless sudo."""
+    install_packages(machine, "sudo")
+    machine.shell(
+        "useradd --create-home admin && mkdir /home/admin/.ssh && "
+        "mv /root/.ssh/authorized_keys /home/admin/.ssh && chown -R admin: /home/admin && "
+        "echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin"
+    )
+
+
 def _fetch(release: str, folder: str, packages: Sequence[str], requirements: bytes) -> None:
     (CACHE / release).mkdir(parents=True, exist_ok=True)
     result = subprocess.run(

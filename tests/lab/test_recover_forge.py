@@ -1,4 +1,4 @@
-"""Lose a mesh's only node together with its forge."""
+"""Lose a mesh's only node together with its forge. Both servers accept only a user with sudo."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
 from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.debian import replace_root_login
 from tests.lab.network import WORLD
 from tests.lab.test_forge import in_network_of
 from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, run_on_laptop
@@ -21,21 +22,26 @@ def test_new_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path) -> None:
         def run(line: str) -> str:
             return run_on_laptop(booted, f"cd example && {line}").said
 
-        run_on_laptop(booted, f"{START} --yes")
+        for name in (SERVER, SECOND):
+            replace_root_login(booted[name])
+        run_on_laptop(booted, f"{START.replace('root@', 'admin@')} --yes")
         run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
         with in_network_of(booted.network.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
             (booted[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
             setup = f"gitmesh forge setup {forge.url}/acme/mesh --ssh-key ~/.ssh/id_ed25519.pub"
             run(f"GITEA_TOKEN=$(cat ~/forge-token) {setup}")
             run("gitmesh backup run && rm -rf ~/example")
-        booted[SERVER].cut_power()
 
         recover = (
-            f"gitmesh recover {STORAGE} root@{booted.addresses[SECOND]} --storage-key {CREDENTIAL} --yes "
+            f"gitmesh recover {STORAGE} admin@{booted.addresses[SECOND]} --storage-key {CREDENTIAL} --yes "
             "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
         )
+        running = run_on_laptop(booted, f"{recover} --lost origin", check=False)
+        assert running.status == 3 and f"admin@{booted.addresses[SERVER]}" in running.said, running.said
+        booted[SERVER].cut_power()
+
         refused = run_on_laptop(booted, recover, check=False)
         assert refused.status == 1 and "--lost origin" in refused.said, refused.said
         run_on_laptop(booted, f"{recover} --lost origin")
         assert booted.addresses[SECOND] in run("git remote get-url origin")
-        run("gitmesh backup run && gitmesh status --watch")
+        run("gitmesh backup run --format json && gitmesh status --watch")

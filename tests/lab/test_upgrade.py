@@ -1,6 +1,7 @@
 """Upgrade a mesh that gitmesh 0.3.0 set up, while a client uses its site.
 
 Each request passes through Caddy on the first node, Gitea on the second, and PostgreSQL on the first again.
+0.3.0 needs root logins, so a user with sudo replaces them after the setup. One node has a broken apt source.
 The tests share state and run in order.
 """
 
@@ -24,6 +25,7 @@ from gitmesh.app.nodes.start_steps import hook_steps
 from gitmesh.assets import asset
 from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
 from tests.forge.gitea_server import wait_for
+from tests.lab.debian import replace_root_login
 from tests.lab.lab import Lab
 from tests.lab.test_quick_start import ACME, LAPTOP, SECOND, SERVER, SITE, START, boot_machines, run_on_laptop
 from tests.years.released_programs import install_release
@@ -92,6 +94,11 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
             f"cd example && gitmesh add gitea --node {SECOND} --yes",
         ):
             run_on_laptop(lab, f"export PYTHONPATH=~/old && {line}")
+        for name in NODES:
+            replace_root_login(lab[name])
+            with (lab[LAPTOP].home / ".ssh/config").open("a") as config:
+                config.write(f"Host {name}\n  HostName {lab.addresses[name]}\n  User admin\n")
+        lab[SECOND].shell("echo 'deb file:/missing ./' >> /etc/apt/sources.list && ! apt-get update")
         (lab[LAPTOP].home / "client.sh").write_text(_CLIENT)
         lab[LAPTOP].shell("systemd-run --unit client sh /root/client.sh")
         yield Scene(lab, containers(lab))
@@ -106,7 +113,7 @@ def test_dry_run_installs_nothing(scene: Scene) -> None:
 def test_unreachable_node_holds_back_the_controller(scene: Scene) -> None:
     config = scene.lab[LAPTOP].home / ".ssh/config"
     original = config.read_text()
-    config.write_text(f"{original}Host {SECOND}\n  HostName {scene.lab.addresses[SECOND]}\n  Port 9\n")
+    config.write_text(f"{original}Host {SECOND}\n  Port 9\n")
     try:
         assert states(scene.upgrade("--yes", 1)) == [(SECOND, "unreachable"), (SERVER, "outdated")]
     finally:
@@ -139,6 +146,7 @@ def test_one_command_upgrades_the_mesh(scene: Scene) -> None:
     result = scene.upgrade("--yes", 0)
     assert (result["result"], result["formats"]) == ("upgraded", FORMAT_RELEASES[-1])
     assert scene.versions() == {__version__}
+    scene.lab[SECOND].shell("skopeo --version")
     assert scene.lab[SERVER].shell(f"cat {HOOK}") == (asset("hooks") / "post-receive").read_text()
 
     repeated = scene.upgrade("", 0)  # asks no question, because nothing is left to change
@@ -151,3 +159,14 @@ def test_no_request_failed_and_no_container_restarted(scene: Scene) -> None:
     print(responses)
     assert responses.keys() == {"200 0"} and responses.total() > 100
     assert len(scene.first_containers) == 3 and containers(scene.lab) == scene.first_containers
+
+
+def test_compressed_dump_is_restored_through_sudo(scene: Scene) -> None:
+    database, in_server = f"gitea_{SECOND}", "podman exec example.postgres.postgres"
+    psql = f"{in_server} psql --username=postgres --dbname={database} -Atc"
+    dump = f"ssh {SERVER} sudo {in_server} pg_dump --username=postgres --create {database}"
+    run_on_laptop(scene.lab, f"set -o pipefail && {dump} | gzip > gitea.sql.gz")
+    scene.lab[SERVER].shell(f"{psql} 'CREATE TABLE later ()'")
+    run_on_laptop(scene.lab, "cd example && PYTHONPATH=~/new gitmesh restore gitea ~/gitea.sql.gz")
+    tables = scene.lab[SERVER].shell(f"{psql} 'SELECT tablename FROM pg_tables'").split()
+    assert "repository" in tables and "later" not in tables
