@@ -16,6 +16,7 @@ from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, installation_st
 from gitmesh.app.nodes.mesh_status import fetch_with_reports, status_of
 from gitmesh.app.nodes.preflight import bare_repo
 from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh import LoginRejectedError
 from gitmesh.app.nodes.start_steps import SSH_CONFIG, hook_steps
 from gitmesh.app.nodes.waker import START_NEW_PULL
 from gitmesh.app.workspace.checkout import Checkout
@@ -79,7 +80,10 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> Inspected
     try:
         survey = Survey.of(route, extra_facts)
     except CommandError as error:
-        obstacle = Obstacle(error.message, error.command or route.command_line)
+        fix = error.command or route.command_line
+        if isinstance(error, LoginRejectedError):  # only the clone that installed a node knows its user
+            fix += f"  # or add `Host {name}` with its HostName and User to ~/.ssh/config"
+        obstacle = Obstacle(error.message, fix)
         return InspectedNode(name, Readiness.UNREACHABLE, health.version, obstacles=(obstacle,))
 
     if obstacles := tuple(_find_obstacles(checkout, name, survey, health)):

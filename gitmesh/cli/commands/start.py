@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import sys
 from collections.abc import Sequence
@@ -116,6 +117,8 @@ def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
         click.echo("warning: back up both keys. Without them, losing the node means losing every secret.")
     if first.host == HERE:
         click.echo("warning: these keys should not be stored on a server. Move them off this machine.")
+        if "SUDO_USER" in os.environ:
+            click.echo("The mesh repository belongs to root. Run `sudo -i` before the commands below.")
     click.echo(f"next:\n  cd {shlex.quote(str(first.folder))} && gitmesh add gitea")
     click.echo("to turn on nightly backups:\n  gitmesh backup enable URL")
     click.echo("to review changes in pull requests:\n  gitmesh forge setup URL")
