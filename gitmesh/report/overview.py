@@ -90,7 +90,8 @@ _OVERDUE_EXPLANATIONS = {
     Reason.AWAITS_IMAGE: "the connection to the registry is slow or stalled",
     Reason.AWAITS_JOB: "the job is slow or stuck, and will be stopped at its `within` timeout",
     Reason.AWAITS_BACKEND: "the server is not responding",
-    Reason.AWAITS_CERTIFICATE: "not issued yet; the host name must reach ports 80 and 443 of this node",
+    Reason.AWAITS_CERTIFICATE: "not issued yet; the host name must reach ports 80 and 443 of this node, "
+    "unless lego's certificate covers it",
     Reason.AWAITS_PROVIDER: "the provider has not confirmed, or the vault has not relayed the confirmation",
     Reason.AWAITS_VAULT: "the vault has not sealed the secret for this node",
     Reason.AWAITS_PULL: "the node is off, its timer is not running, or it cannot reach the git host",

@@ -40,6 +40,8 @@ def assign(assignments: dict[str, Any], module: str, with_optional: bool = False
         "place": place,
         "uses": uses,
     }
+    if "edge-certificate" in definition.get("provides", ()):
+        assign(assignments, providers()["route"])
     for name, requirement in definition.get("requires", {}).items():
         contract = requirement.get("module")
         if requirement.get("optional"):

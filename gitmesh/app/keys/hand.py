@@ -54,6 +54,7 @@ def hand_secret(
         f"used by {reader_names}; encrypted for the vault on {root.roles.vault.node} and {len(to) - 1} "
         f"recovery key{'s' * (len(to) != 2)}",
         *affix_notes,
+        *_variable_warnings(value, readers),
         *([_NEWLINE_WARNING] if not readers and re.fullmatch(rb".*\n", value.reveal()) else []),
         *certificate_notes,
         *_replacement_warnings(checkout, readers),
@@ -157,13 +158,17 @@ def _strip_module_affixes(
     except AmbiguousAffixError as twice:
         raise RefusedError(str(twice)) from None
     note = "removed the key's `base64:` prefix or padding, because the module adds it"
-    notes = [note] * (stripped != raw)
-    if re.fullmatch(rb"(export )?[A-Z][A-Z0-9]*_[A-Z0-9_]+=[^=\n][^\n]*\n?", raw):
-        notes.append(
-            "warning: the value looks like a line of .env (NAME=value); if it is, supply only the part "
-            "after `=`"
-        )
-    return Secret(stripped), notes
+    return Secret(stripped), [note] * (stripped != raw)
+
+
+def _variable_warnings(value: Secret, readers: Mapping[str, ResolvedSecret]) -> list[str]:
+    """Return a warning for a value that includes its variable's name, unless it is read as a whole file."""
+    is_file = any(each.schema.get("lines") == "many" for each in readers.values())
+    if is_file or not re.fullmatch(rb"(export )?[A-Z][A-Z0-9]*_[A-Z0-9_]+=[^=\n][^\n]*\n?", value.reveal()):
+        return []
+    return [
+        "warning: the value looks like a line of .env (NAME=value); if it is, supply only the part after `=`"
+    ]
 
 
 def _check_contracts(name: str, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:

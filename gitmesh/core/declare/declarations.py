@@ -18,7 +18,13 @@ from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.declare.network import build_network
-from gitmesh.core.declare.route_spec import PortGuards, declared_asks, health_hosts, proxy_options
+from gitmesh.core.declare.route_spec import (
+    PortGuards,
+    certificate_options,
+    declared_asks,
+    health_hosts,
+    proxy_options,
+)
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AccountSpec,
@@ -395,7 +401,11 @@ def _build_provision_spec(
         location=fields.get("location"),
         login=provisioner.login,
         admin=None if provisioner.admin is None else f"{assignment.id}.{provisioner.admin}",
-        options={**provisioner.options, **proxy_options(resolution.mesh, assignment, provisioner)},
+        options={
+            **provisioner.options,
+            **proxy_options(resolution.mesh, assignment, provisioner),
+            **certificate_options(resolution.reader, assignment.node, provisioner),
+        },
         consumers=consumers,
         accounts=_build_git_accounts(resolution, assignment, provisioner),
         left=_orphaned_logins(resolution, assignment, provision.contract),

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from msgspec import to_builtins
+
 from gitmesh.core.definition.reads import tree_references
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, CONTAINER_PORT, HTTP, proxy_ranges
 from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole, TextWithHoles
+from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, ProviderKind, Provisioner, Tree
@@ -18,6 +21,7 @@ from gitmesh.core.model.route import (
     sign_in_requirement,
 )
 from gitmesh.core.resolve.bindings import Binding, consumer_identity
+from gitmesh.core.resolve.edge_certificates import certificate_source
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.routes import route_options
 
@@ -67,6 +71,12 @@ def certificate_files(reader: FieldReader, routes: Iterable[Binding]) -> dict[st
         for each in routes
         if "certificate" in route_options(reader, each)
     }
+
+
+def certificate_options(reader: FieldReader, node: str, provisioner: Provisioner) -> dict[str, Json]:
+    """Return the option that points an edge at the certificate that is provided on its node."""
+    source = certificate_source(reader, node) if provisioner.adapter == "edge" else None
+    return {EDGE_CERTIFICATE: to_builtins(source)} if source else {}
 
 
 def _certificate_path(route: Binding) -> str:

@@ -25,6 +25,7 @@ class KeyScope(Enum):
     ROUTE = "Route"
     CONTAINER = "Container"
     JOB = "Job"
+    PROVIDES = "`provides`"
     ADAPTER = "Adapter"
 
 
@@ -63,6 +64,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "within": FIRST_RELEASE,
     },
     KeyScope.JOB: {"image": V0_2, "after": V0_2},
+    KeyScope.PROVIDES: {"edge-certificate": V0_4},
     KeyScope.ADAPTER: {"at": V0_2},
 }
 

@@ -17,6 +17,7 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
 from gitmesh.core.resolve.bucket_switches import check_bucket_switches
+from gitmesh.core.resolve.edge_certificates import check_edge_certificates
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
 from gitmesh.core.resolve.field_checks import check_readable
@@ -207,6 +208,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_environments,
     check_settings,
     check_routes,
+    check_edge_certificates,
     check_proxy,
     # Uniqueness.
     check_names,

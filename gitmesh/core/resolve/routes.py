@@ -8,6 +8,7 @@ from itertools import accumulate
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, proxy_ranges, supports_proxy
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.core.model.route import (
@@ -19,6 +20,7 @@ from gitmesh.core.model.route import (
 )
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.choose import ADD_SIGN_ON
+from gitmesh.core.resolve.edge_certificates import certificate_source
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -92,6 +94,21 @@ def check_proxy(draft: ResolutionDraft) -> Iterator[Refusal]:
             yield Refusal(Code.ROUTE_BAD, edge.id, message, at, answers=(fix,))
 
 
+def _uncertified_wildcards(
+    reader: FieldReader, route: Binding, options: Mapping[str, Json]
+) -> Iterator[tuple[Code, str, str, Fix]]:
+    supply = f"gitmesh set {route.consumer.id} {route.requirement.name}.certificate --secret < FILE"
+    for ask in ("aliases", "redirects"):
+        wildcards = [each for each in options.get(ask, ()) if each.startswith("*")]
+        advice = "supply your own certificate and key"
+        if wildcards and (source := certificate_source(reader, node_of(route.by))):
+            wildcards = [each for each in wildcards if canonical_hostname(each) not in source.names]
+            advice = f"add the name to `extra-names` of {source.by}, or {advice}"
+        if wildcards:
+            message = f"the wildcard `{wildcards[0]}` cannot get an automatic certificate"
+            yield Code.ROUTE_BAD, ask, message, Fix(advice, supply)
+
+
 def _option_problems(
     draft: ResolutionDraft, route: Binding, options: Mapping[str, Json]
 ) -> Iterator[tuple[Code, str, str, Fix]]:
@@ -123,10 +140,8 @@ def _option_problems(
     if is_proxied and "certificate" in options:
         fix = Fix("install the certificate in that proxy instead", f"{set_command}.certificate --unset")
         yield Code.ROUTE_BAD, "certificate", f"the proxy in front of {route.by} terminates TLS", fix
-    for ask in () if is_proxied or "certificate" in options else ("aliases", "redirects"):
-        for wildcard in [each for each in options.get(ask, ()) if each.startswith("*")][:1]:
-            fix = Fix("supply your own certificate and key", f"{set_command}.certificate --secret < FILE")
-            yield Code.ROUTE_BAD, ask, f"the wildcard `{wildcard}` cannot get an automatic certificate", fix
+    if not is_proxied and "certificate" not in options:
+        yield from _uncertified_wildcards(draft.reader, route, options)
     for each in implied_requirements(mesh, route.consumer):
         ask = each.name.removeprefix(f"{name}-")
         if ask in options and each.name in mesh.modules[route.consumer.module].requires:

@@ -2,7 +2,7 @@
 
 Any change reloads Caddy's whole configuration and affects every site, so changes are sent as one request and
 open streams survive it. Unmanaged configuration is kept. Caddy obtains certificates automatically, unless a
-route names a file in its container.
+route names a file in its container or another assignment provides a certificate.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from gitmesh.host.adapters.base import (
     Rotation,
     server_address,
 )
+from gitmesh.host.adapters.edge_certificate import missing_certificate_hint, read_provided_certificate
 from gitmesh.host.adapters.edge_proxy import FrontProxy
 from gitmesh.host.adapters.edge_routes import (
     STREAM_CLOSE_DELAY,
@@ -44,6 +45,7 @@ from gitmesh.host.adapters.edge_routes import (
     own_certificate_names,
     route_fingerprints,
     route_owners,
+    with_inline_certificate,
     with_routes,
     without_delay,
 )
@@ -76,8 +78,9 @@ class CaddyEdge:
         return Inventory(resources=route_owners(config), remarks=(*self._expiry_remarks(backend, config),))
 
     def observe(self, backend: Backend) -> Mapping[str, str]:
-        """Return a fingerprint of each identity's routes."""
-        return route_fingerprints(self._read_config(backend)[0])
+        """Return a fingerprint of each identity's routes, which a renewed certificate also changes."""
+        config, _ = self._read_config(backend)
+        return route_fingerprints(with_inline_certificate(config, read_provided_certificate(backend)))
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
@@ -135,9 +138,11 @@ class CaddyEdge:
     def _update_routes(self, backend: Backend, routes: Routes, removed: Collection[str]) -> int:
         """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
         edit = partial(with_routes, removed=removed, proxy=FrontProxy.of(backend))
+        certificate = read_provided_certificate(backend)
         for _ in range(_TRIES):
-            config, etag = self._read_config(backend)
-            if edit(config, routes) == config:
+            running, etag = self._read_config(backend)
+            config = with_inline_certificate(running, certificate)
+            if edit(config, routes) == running:
                 return https_port(config)
             status, message = self._write_config(backend, edit(config, routes, rewrite=True), etag)
             if STREAM_CLOSE_DELAY in message:
@@ -201,7 +206,8 @@ class CaddyEdge:
         try:
             served = _retry(certificate, ConnectionResetError)
         except (ssl.SSLError, ValueError):
-            raise NotReadyError(f"the certificate of {name}") from None
+            hint = missing_certificate_hint(backend, name)
+            raise NotReadyError(f"the certificate of {name}{hint}") from None
         except OSError:
             raise RejectedError(
                 f"no server accepts HTTPS connections on port {port} of this machine"

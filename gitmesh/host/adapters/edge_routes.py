@@ -13,6 +13,7 @@ from typing import Any
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.adapters.edge_proxy import FrontProxy, with_forwarded_client
+from gitmesh.trust.secret import Secret
 from gitmesh.trust.shortcuts import fingerprint
 
 Routes = Mapping[str, Mapping[str, Json]]
@@ -141,6 +142,21 @@ def _load_certificates(config: Any) -> None:
     after += [{"certificate": each, "key": each, "tags": [CERTIFICATE]} for each in sorted(files)]
     if after != before:
         _create_object(config, "apps", "tls", "certificates")["load_files"] = after
+
+
+def with_inline_certificate(config: Any, pem: Secret | None) -> Any:
+    """Return a copy of `config` in which `pem` is the only managed inline certificate.
+
+    Unlike a mounted file, an inline certificate is replaced by a reload, which interrupts no site.
+    """
+    before = _nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
+    after = [each for each in before if each.get("tags") != [CERTIFICATE]]
+    if pem is not None:
+        after.append({"certificate": pem.text(), "key": pem.text(), "tags": [CERTIFICATE]})
+    if after != before:
+        config = copy.deepcopy(config or {})
+        _create_object(config, "apps", "tls", "certificates")["load_pem"] = after
+    return config
 
 
 def without_delay(route: Json) -> Json:

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, escalate_overdue
+from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters import adapter
 from gitmesh.host.adapters.base import Backend, NoAdapterError, ObservingAdapter
@@ -47,6 +48,7 @@ class WatchedServer(Struct, frozen=True):
     location: str | None
     serves: Mapping[str, str]
     state: str
+    options: Mapping[str, Json] = {}
 
     @classmethod
     def capture(cls, node: Installation, name: str, backend: Backend, state: str) -> WatchedServer:
@@ -62,6 +64,7 @@ class WatchedServer(Struct, frozen=True):
             location=backend.location,
             serves=backend.serves,
             state=state,
+            options=backend.options,
         )
 
     def is_unchanged(self, node: Installation) -> bool:
@@ -69,7 +72,14 @@ class WatchedServer(Struct, frozen=True):
         if self.admin is not None:
             admin = open_issued(self.admin, "", node.node, epoch=0, secret=self.adapter, key=node.seal())
         backend = Backend(
-            self.address, self.port, self.login, admin, self.location, serves=self.serves, root=node.root
+            self.address,
+            self.port,
+            self.login,
+            admin,
+            self.location,
+            options=self.options,
+            serves=self.serves,
+            root=node.root,
         )
         with confine_network(node.root):
             return isinstance(found, ObservingAdapter) and server_state(found, backend) == self.state
