@@ -27,6 +27,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.host.node.enrolment import TIMER, UNITS
 from gitmesh.host.node.home import ETC
 from gitmesh.host.node.installation import NODE_FILE
+from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS
 
 GIT_HOME = "/srv/git"
 _LOGIN_HOME = '"$(getent passwd "${SUDO_USER:-root}" | cut -d: -f6)"'
@@ -51,6 +52,7 @@ test -e /{controller_key} && echo "keys there"
 runuser -u git -- git -C {repo} rev-parse -q --verify refs/heads/main | sed 's/^/main /'
 test -d {repo}/gitmesh && test ! -e /{timer} && echo "restored files"
 ls /var/lib/mesh | sed 's/^/data /'
+{print_ipv6}
 {ufw_is_enabled} && echo "ufw active"
 ufw status | sed -n 's/  *LIMIT .*//p' | sed 's/^/ufw-limits /'
 for each in docker firewalld nftables; do systemctl -q is-active $each && echo "beside $each"; done
@@ -125,6 +127,7 @@ def survey_first_node(host: str, name: str) -> Survey:
     more = _EXTRA_SURVEY.format(
         plain_keys=LIST_SSH_KEYS,
         ufw_is_enabled=UFW_IS_ENABLED,
+        print_ipv6=PRINT_PUBLIC_ADDRESS,
         node_file=NODE_FILE,
         undone=UNDO_ARCHIVE,
         timer=f"{UNITS}/{TIMER}",
@@ -287,6 +290,8 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
         where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
         target = "your proxy" if first.behind_proxy else first.public
         yield (f"*.{first.domain} does not resolve yet: point it, or each site's name, to {target} {where}")
+    if not first.behind_proxy:
+        yield from _ipv6_warnings(first, survey)
     if (old := first.previous_domain()) and (mesh := first.existing_mesh()):
         yield f"the mesh's domain changes from {old} to {first.domain}; its name stays `{first.name}`"
         for id_, assignment in mesh.assignments.items():
@@ -298,7 +303,7 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
                         f"{shlex.join(rename)}"
                     )
     if first.behind_proxy and not is_on_loopback(first.behind_proxy):
-        yield f"the proxy's connections to port {first.proxy_port} are unencrypted: use a network that you trust"
+        yield f"the proxy's connections to port {first.proxy_port} are unencrypted: use a trusted network"
     if first.is_local and not first.behind_proxy:
         yield (
             "local domains use Caddy's own certificate authority: browsers warn of an unknown issuer until "
@@ -319,6 +324,26 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
         yield (
             f"{', '.join(firewalls)} may block container ports: run `gitmesh doctor` on the node after setup"
         )
+
+
+def _ipv6_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
+    """Yield advice if the domain's AAAA record does not match what the machine will serve."""
+    name, address = f"*.{first.domain}", survey.one("ipv6")
+    # macOS may return an A record as a mapped address.
+    records = {each for each in _resolve_host(f"any-name.{first.domain}") if "." not in each}
+    mesh = first.existing_mesh()
+    node = mesh.nodes.get(first.node) if mesh else None
+    is_disabled = node is not None and node.keys is not None and not node.ipv6
+    if foreign := sorted(records - {*survey.all("address"), *survey.all("ipv6")}):
+        fix = f"change it to {address}" if address and not is_disabled else "delete it"
+        yield (
+            f"{name} has an AAAA record for {foreign[0]}, which is not this machine's address: {fix}, "
+            "because browsers and certificate authorities prefer IPv6"
+        )
+    elif records and is_disabled:
+        yield f"{name} has an AAAA record: to serve it, set `ipv6: true` in nodes/{first.node}.yaml"
+    elif address and not records and not survey.is_node():
+        yield f"public ports will also be open on IPv6: you can add an AAAA record for {name} with {address}"
 
 
 def _resolve_host(name: str) -> set[str]:

@@ -13,6 +13,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import install_if_missing
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
@@ -20,9 +21,12 @@ from gitmesh.app.nodes.ssh import run_as_root, run_showing_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write_changes
+from gitmesh.core.model.format_keys import KeyGate, KeyScope
+from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.remotes import KeyRole
 from gitmesh.host.node.installation import SSH_FILES
+from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
@@ -68,6 +72,7 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     if arch := _detect_architecture(host):
         with edit_errors(file.path):
             file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
+    file = with_ipv6_setting(after, file, host)
     enrolled = file.check(checkout).mesh.nodes[file.name].keys
     write_changes(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:
@@ -98,6 +103,26 @@ def _detect_architecture(host: str) -> str:
     except CommandError:
         return ""
     return last if re.fullmatch(r"[a-z0-9_]{1,32}", last) else ""
+
+
+def with_ipv6_setting(checkout: Checkout, file: NodeFile, host: str) -> NodeFile:
+    """Enable IPv6 for a new node if `host` has it, and disable it for a replacement that lacks it."""
+    try:
+        address = public_address_in(ShellStep(host, f"{PRINT_PUBLIC_ADDRESS} || true").run())
+    except CommandError:
+        return file  # keep the enrolment
+    mesh, node = checkout.mesh, checkout.mesh.nodes[file.name]
+    if node.keys is None:
+        gate = KeyGate(formats_of(mesh.gitmesh, checkout.record), mesh.gitmesh)
+        if address and node.ipv6 is None and gate.allows(KeyScope.NODE, "ipv6"):
+            warn(f"note: the public ports of {node.name} will also be open on IPv6, at {address}")
+            return file.put({"ipv6": True})
+    elif node.ipv6 and address:
+        warn(f"note: point the AAAA records of {node.name} to {address}")
+    elif node.ipv6:
+        warn(f"warning: the new machine has no public IPv6 address: delete the AAAA records of {node.name}")
+        return file.put({"ipv6": False})
+    return file
 
 
 def _run_enrol(host: str, words: list[str], token: Token) -> bytes:

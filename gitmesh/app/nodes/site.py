@@ -7,6 +7,7 @@ import socket
 import ssl
 import subprocess
 import sys
+from contextlib import suppress
 
 from msgspec import Struct
 
@@ -96,13 +97,22 @@ class Site(Struct, frozen=True):
         except ssl.SSLError:
             return self._unreached(f"{self.url} has no certificate yet")
         except (OSError, http.client.HTTPException) as error:
-            return self._unreached(f"{self.url} is not responding: {error}")
+            return self._unreached(f"{self.url} is not responding: {error}{self._ipv6_hint()}")
         code = response.status
         if self.edge_url and PROBE_HEADER not in response.headers:
             return self._unreached(f"{self.url} responds with HTTP {code}, but not from the service")
         return SiteProbe(
             f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unresolved
         )
+
+    def _ipv6_hint(self) -> str:
+        """Return advice if the name has only an AAAA record, which a node or this computer may not use."""
+        with suppress(OSError):
+            families = {each[0] for each in socket.getaddrinfo(self.name, 443)}
+            if families == {socket.AF_INET6} and not self.edge_url:
+                setting = f"`ipv6: true` in nodes/{node_of(self.edge)}.yaml"
+                return f"; the name has no A record, and its AAAA record needs {setting}"
+        return ""
 
     def _unreached(self, reason: str) -> SiteProbe:
         return SiteProbe(unforwarded=reason) if self.edge_url else SiteProbe(reason)

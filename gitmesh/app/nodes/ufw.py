@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.host.node.firewall import UFW_ALLOW, UFW_ALLOW_DNS
+from gitmesh.host.node.firewall import UFW_ALLOW_DNS, Traffic, ufw_allow
 from gitmesh.host.node.wireguard import INTERFACE
 
 UFW_IS_ENABLED = "LC_ALL=C ufw status | grep -qx 'Status: active'"
@@ -25,7 +25,8 @@ def ufw_step(host: str, wireguard_port: int | None) -> ShellStep:
     # Imported late because the transfer code is slow to load.
     from gitmesh.host.data.drivers.rsync import PORTS
 
-    commands = [UFW_ALLOW_DNS, *UFW_ALLOW.values()]
+    # The IPv6 rule is added in any case, so that a later commit can enable IPv6.
+    commands = [UFW_ALLOW_DNS, *ufw_allow().values(), ufw_allow(ipv6=True)[Traffic.INBOUND]]
     traffic = "connections from containers and to their published ports, such as 80 and 443"
     if wireguard_port is not None:
         commands.append(f"ufw allow {wireguard_port}/udp")

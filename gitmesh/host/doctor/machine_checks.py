@@ -24,10 +24,12 @@ from gitmesh.host.doctor.examine import (
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, program_in, unit_texts
 from gitmesh.host.node.firewall import allow_dns_command, blocking_rules
+from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in, routable_addresses
 from gitmesh.host.node.isolation import is_local_address
 from gitmesh.host.pull.manual_pull import last_manual_pull
 from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
+from gitmesh.host.runtimes.dual_stack import any_needs_ipv6
 
 QUADLET_GENERATORS = tuple(
     Path(folder) / "systemd/system-generators/podman-system-generator"
@@ -223,6 +225,27 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
         yield ok("firewall", "no rule clearly drops incoming traffic to podman's ports")
 
 
+def check_ipv6(context: DoctorContext) -> Iterator[Finding]:
+    """Check that the machine and its public containers have IPv6, if the node publishes ports on it."""
+    declaration = context.declaration()
+    if declaration is None or not any_needs_ipv6(declaration.assignments.values()):
+        return
+    if address := public_address_in(run_query("sh", "-c", PRINT_PUBLIC_ADDRESS).out):
+        yield ok("IPv6", f"the address for AAAA records is {address}")
+    else:
+        message = (
+            "the machine has no public address or default route, or ufw has IPV6=no; restore IPv6, or delete "
+            f"the AAAA records and set `ipv6: false` in nodes/{declaration.node}.yaml"
+        )
+        yield warning_finding("IPv6", message, "ip -6 address && ip -6 route")
+    for each in podman_state.list_containers(declaration.mesh) if shutil.which("podman") else ():
+        assignment = declaration.assignments.get(each.assignment)
+        spec = assignment.containers.get(each.container) if assignment else None
+        if spec and spec.needs_ipv6 and each.runs and not routable_addresses(each.pid):
+            message = f"{each.name} serves only IPv4; for the cause, see `journalctl -u {each.name}`"
+            yield problem_finding("IPv6", message, f"sudo systemctl restart {each.name}.service")
+
+
 def check_name_server(context: DoctorContext) -> Iterator[Finding]:
     """Check that containers can resolve each other's names and external names."""
     declaration = context.declaration()
@@ -354,6 +377,7 @@ CHECKS: Mapping[str, Check] = {
     "units": check_units,
     "podman": check_podman,
     "firewall": check_firewall,
+    "IPv6": check_ipv6,
     "name server": check_name_server,
     "boot": check_boot,
     "SELinux": check_selinux,

@@ -18,6 +18,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.node.routes import ROUTES, default_interfaces
 
@@ -42,16 +43,21 @@ class Traffic(Enum):
 
 _STATES = {Traffic.INBOUND: ("NEW", "DNAT"), Traffic.OUTBOUND: ("NEW",), Traffic.REPLIES: ("ESTABLISHED",)}
 
-# Replies pass ufw by default. `route allow out` would also open unpublished ports, and a line in before.rules
-# would override the administrator's `route deny`.
-_UFW_LINE = f"-A ufw-after-forward {Traffic.INBOUND.value}"
-# The edit is idempotent and relies only on lines that every rules file has.
-_UFW_EDIT = rf"/^{_UFW_LINE}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{_UFW_LINE}\n&/"
-UFW_ALLOW = {
-    Traffic.INBOUND: f"sed -i '{_UFW_EDIT}' /etc/ufw/after.rules",
-    Traffic.OUTBOUND: "ufw route allow in on podman+",
-}
 UFW_ALLOW_DNS = "ufw allow in on podman+ to any port 53"
+
+
+def ufw_allow(*, ipv6: bool = False) -> dict[Traffic, str]:
+    """Return the command that lets each kind of traffic pass ufw. Replies pass by default."""
+    chain, file = ("ufw6-after-forward", "after6.rules") if ipv6 else ("ufw-after-forward", "after.rules")
+    # `route allow out` would also open unpublished ports, and a line in before.rules would override the
+    # administrator's `route deny`.
+    line = f"-A {chain} {Traffic.INBOUND.value}"
+    # The edit is idempotent and relies only on lines that every rules file has.
+    edit = rf"/^{line}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{line}\n&/"
+    return {
+        Traffic.INBOUND: f"sed -i '{edit}' /etc/ufw/{file}",
+        Traffic.OUTBOUND: "ufw route allow in on podman+",
+    }
 
 
 class BlockingRule(Struct, frozen=True):
@@ -93,10 +99,15 @@ def blocking_rules(*, doubts: bool = False) -> tuple[BlockingRule, ...]:
     own_table = any(each["name"] == "netavark" for each in _nft_objects(ruleset, "table"))
     needed = tuple(Traffic) if own_table else (Traffic.INBOUND,)
     listed = _stdout_or_empty("iptables", "--wait", "--list-rules")
-    return (
+    found = [
         *iptables_blockers(listed, needed, uplinks, doubts=doubts),
         *nft_blockers(ruleset, uplinks, doubts=doubts),
-    )
+    ]
+    if Path("/", CONNECT_SCRIPT).exists():
+        listed = _stdout_or_empty("ip6tables", "--wait", "--list-rules")
+        found += iptables_blockers(listed, needed, doubts=doubts, ipv6=True)
+        found += nft_blockers(ruleset, doubts=doubts, families=("ip6",))
+    return tuple(found)
 
 
 def allow_dns_command() -> str:
@@ -155,7 +166,12 @@ def _evaluate_chain(
 
 
 def iptables_blockers(
-    output: str, needed: Sequence[Traffic], uplinks: Sequence[str] = (), *, doubts: bool = False
+    output: str,
+    needed: Sequence[Traffic],
+    uplinks: Sequence[str] = (),
+    *,
+    doubts: bool = False,
+    ipv6: bool = False,
 ) -> Iterator[BlockingRule]:
     """Yield a `BlockingRule` if the output of `iptables --list-rules` blocks `needed` traffic."""
     lines = output.splitlines()
@@ -167,22 +183,30 @@ def iptables_blockers(
     doubted = {Traffic.INBOUND} if doubts and not allows_inbound else set()
     if not dropped and not doubted:
         return
-    if "-N ufw-user-forward" in lines:
-        steps = [f"sudo {command}" for traffic, command in UFW_ALLOW.items() if traffic in dropped | doubted]
-        yield BlockingRule("ufw", " && ".join([*steps, "sudo ufw reload"]), dropped, by)
+    six, for_family = ("6", " for IPv6") if ipv6 else ("", "")
+    program = f"ip{six}tables"
+    if f"-N ufw{six}-user-forward" in lines:
+        commands = ufw_allow(ipv6=ipv6)
+        steps = [f"sudo {command}" for traffic, command in commands.items() if traffic in dropped | doubted]
+        yield BlockingRule(f"ufw{for_family}", " && ".join([*steps, "sudo ufw reload"]), dropped, by)
     elif "-N DOCKER-USER" in lines:
-        rules = [f"iptables -I DOCKER-USER {each.value}" for each in needed]
+        rules = [f"{program} -I DOCKER-USER {each.value}" for each in needed]
         at_start = "".join(f"ExecStartPost=-{each}\\n" for each in rules)
         # Ubuntu's Rust `install` cannot replace a file from a pipe.
         folder = "/etc/systemd/system/docker.service.d"
-        kept = f"sudo mkdir -p {folder} && printf '[Service]\\n{at_start}' | sudo tee {folder}/podman.conf"
+        kept = (
+            f"sudo mkdir -p {folder} && printf '[Service]\\n{at_start}' | sudo tee {folder}/podman{six}.conf"
+        )
         inserts = " && ".join(f"sudo {each}" for each in rules)
         yield BlockingRule(
-            "Docker's firewall", f"{inserts} && {kept} && sudo systemctl daemon-reload", dropped, by
+            f"Docker's firewall{for_family}",
+            f"{inserts} && {kept} && sudo systemctl daemon-reload",
+            dropped,
+            by,
         )
     else:
-        command = " && ".join(f"sudo iptables -I FORWARD {each.value}" for each in needed)
-        yield BlockingRule("iptables chain FORWARD", f"{command}{_SAVE_IPTABLES_HINT}", dropped, by)
+        command = " && ".join(f"sudo {program} -I FORWARD {each.value}" for each in needed)
+        yield BlockingRule(f"{program} chain FORWARD", f"{command}{_SAVE_IPTABLES_HINT}", dropped, by)
 
 
 def _iptables_targets_by_chain(lines: Sequence[str], query: _PacketQuery) -> _Chains:
@@ -250,7 +274,7 @@ def _iptables_may_match(chain: str, matches: str, query: _PacketQuery) -> bool:
         not _may_be_uplink(value_of(outer) or "+", "+", query.by)
         or not _may_be_podman_interface(value_of(inner) or "+", "+")
         or (states and not any(each in states for each in _STATES[traffic]))
-        or value_of("-p") == "icmp"
+        or value_of("-p") in ("icmp", "ipv6-icmp", "58")
         # Podman's own rule for outbound traffic.
         or (value_of("-s") and chain.startswith(("NETAVARK", "CNI-")) and not outbound)
     )
@@ -261,13 +285,19 @@ def _may_be_podman_interface(interface: str, wildcard: str) -> bool:
     return "podman" in interface or (begins != interface and "podman".startswith(begins))
 
 
-def nft_blockers(output: str, uplinks: Sequence[str] = (), *, doubts: bool = False) -> Iterator[BlockingRule]:
+def nft_blockers(
+    output: str,
+    uplinks: Sequence[str] = (),
+    *,
+    doubts: bool = False,
+    families: Sequence[str] = ("ip", "inet"),
+) -> Iterator[BlockingRule]:
     """Yield a `BlockingRule` per blocking chain in `nft -j list ruleset`, except iptables' FORWARD."""
     rules = _nft_objects(output, "rule")
     for chain in _nft_objects(output, "chain"):
         table, name = (chain["family"], chain["table"]), chain["name"]
-        drops = (chain.get("hook"), chain.get("policy")) == ("forward", "drop") and table[0] in ("ip", "inet")
-        if not drops or (*table, name) == ("ip", "filter", "FORWARD"):
+        drops = (chain.get("hook"), chain.get("policy")) == ("forward", "drop") and table[0] in families
+        if not drops or (*table, name) in (("ip", "filter", "FORWARD"), ("ip6", "filter", "FORWARD")):
             continue
         table_rules = [each for each in rules if (each["family"], each["table"]) == table]
         dropped, by, allows_inbound = _evaluate_chain(

@@ -160,3 +160,18 @@ def test_ufw_fix_inserts_its_rule_once(tmp_path: Path) -> None:
     sed = found.command.partition(" && ")[0].removeprefix("sudo ").replace("/etc/ufw", str(tmp_path))
     subprocess.run(["sh", "-ec", f"{sed}; {sed}"], check=True)
     assert file.read_text() == f"{nat}*filter\n:ufw-after-forward - [0:0]\n{LINE}\nCOMMIT\n{nat}"
+
+
+def test_ufw_is_checked_for_ipv6_only_if_the_node_uses_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rules = {"ip6tables": UFW.replace("ufw-", "ufw6-") + "-A FORWARD -p ipv6-icmp -j ACCEPT\n"}
+    monkeypatch.setattr(firewall, "_stdout_or_empty", lambda program, *_: rules.get(program, ""))
+    monkeypatch.setattr(firewall, "CONNECT_SCRIPT", tmp_path / "script")
+    assert not firewall.blocking_rules()
+    (tmp_path / "script").touch()
+    (found,) = firewall.blocking_rules()
+    line = LINE.replace("ufw-", "ufw6-")
+    assert found.traffic == {Traffic.INBOUND} and line in found.command and "after6.rules" in found.command
+    rules["ip6tables"] += f"-A FORWARD -j ufw6-after-forward\n{line}"
+    assert not firewall.blocking_rules()
