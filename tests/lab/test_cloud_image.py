@@ -2,7 +2,10 @@
 
 Root cannot log in, and `admin` has sudo. The server is behind 1:1 NAT, and its SSH is open only to the
 operator's jump host, on a forwarded port. Like many Ubuntu servers, it runs ufw and systemd-resolved.
-The laptop has no skopeo. The tests share state and run in order.
+The laptop has no skopeo.
+
+Both servers get IPv6 from router advertisements: the kernel handles them on Debian 12, and systemd-networkd
+on Debian 13. The tests share state and run in order.
 """
 
 from __future__ import annotations
@@ -10,19 +13,24 @@ from __future__ import annotations
 import json
 import shlex
 import sys
+import time
 from collections.abc import Iterator
 
 import pytest
 
 from tests.lab.debian import install_packages
 from tests.lab.lab import Lab
+from tests.lab.machine import Machine
 from tests.lab.network import FAR, WORLD
 from tests.lab.registry import REGISTRY_ADDRESS
-from tests.lab.test_quick_start import LAPTOP, SERVER, SITE, boot_machines, password_in, run_on_laptop
+from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, SITE, boot_machines, password_in, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 PUBLIC, JUMP, PRIVATE = f"{WORLD}.7", f"{FAR}.4", "172.31.0"
 OUTSIDER = "sparta"
+RENAMED = "any-name.example.org"
+CLIENT, STRANGER = "2001:db8:9::9", "2001:db8:9::100"
+SETTINGS = "/proc/sys/net/ipv6/conf"
 START = "gitmesh start example.org admin@cloud --yes"
 
 _SSH_CONFIG = f"""\
@@ -39,16 +47,35 @@ for user in admin guarded; do
     cp -r /root/.ssh /home/$user && chown -R $user: /home/$user
 done
 printf '%s\\n' 'admin ALL=(ALL) NOPASSWD: ALL' 'guarded ALL=(ALL) ALL' > /etc/sudoers.d/cloud
+"""
+_NO_ROOT_LOGIN = """\
 sed -i 's/^/command="echo Log in as admin; echo; exit 142" /' /root/.ssh/authorized_keys
 """
 _LIKE_UBUNTU = """\
 set -e
 systemctl start dbus systemd-resolved
 ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
-sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw
-ufw logging off
-ufw allow 22/tcp
-ufw --force enable
+"""
+_UFW = "ufw logging off && ufw allow 22/tcp && ufw --force enable"
+_NETWORKD = f"[Match]\nName=far\n[Network]\nAddress={JUMP}/24\nGateway={FAR}.1\n"
+_IPV6_ROUTER = f"""\
+set -e
+echo 1 > {SETTINGS}/all/forwarding
+ip address add 2001:db8:7::1/64 dev world nodad
+ip address add 2001:db8:4::1/64 dev far nodad
+ip address add 2001:db8:9::1/64 dev mesh nodad
+ip -n {LAPTOP} address add {STRANGER}/64 dev mesh nodad preferred_lft 0
+ip -n {LAPTOP} address add {CLIENT}/64 dev mesh nodad
+ip -n {LAPTOP} route add default via 2001:db8:9::1
+# A machine that stops accepting advertisements loses its route within a minute.
+dnsmasq -C /dev/null --port=0 --leasefile-ro --ra-param='*,4,60' \\
+    --dhcp-range=2001:db8:7::,ra-only --dhcp-range=2001:db8:4::,ra-only
+"""
+# A lab machine's network namespace survives a shutdown.
+_RESET_KERNEL = f"""\
+nft flush ruleset
+echo 0 > {SETTINGS}/all/forwarding
+for each in $(grep -lx 2 {SETTINGS}/*/accept_ra); do echo 1 > $each; done
 """
 # Most bundled modules have no digest and are not copied into a new mesh. Make Gitea one of them.
 _UNPIN_GITEA = """\
@@ -82,10 +109,71 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         install_packages(made[SERVER], "sudo", "ufw", "systemd-resolved")
         made[SERVER].shell(_LIKE_UBUNTU)
         made[LAPTOP].shell('mount --bind /dev/null "$(command -v skopeo)"')
-        made[SERVER].shell(_USERS)
+        install_packages(made[SECOND], "sudo", "ufw")
+        made[SECOND].write("etc/systemd/network/far.network", _NETWORKD)
+        made[SECOND].shell("systemctl enable --now systemd-networkd")
+        for name in (SERVER, SECOND):
+            made[name].shell(_USERS + _UFW)
+        made[SERVER].shell(_NO_ROOT_LOGIN)
+        made.network.enclosure.run("sh", "-c", _IPV6_ROUTER)
+        # The first site has only an AAAA record, so its certificate is validated over IPv6.
+        records = f"{ipv6_of(made, SERVER)} {SITE} {RENAMED}\n{PUBLIC} {RENAMED} gitea-{SECOND}.example.org"
+        made[LAPTOP].write("etc/hosts", f"127.0.0.1 localhost\n{records}\n")
         made.network.enclosure.run("sh", "-c", _NAT)
         (made[LAPTOP].home / ".ssh/config").write_text(_SSH_CONFIG)
         yield made
+
+
+def ipv6_of(booted: Lab, name: str) -> str:
+    """Wait for the machine to configure its public IPv6 address, and return it."""
+    wait = "until ip -o address show to 2001:db8::/32 | grep -o '2001[^/]*'; do sleep 1; done"
+    return booted.network.run(name, "sh", "-c", wait).said.split()[0]
+
+
+def site_status(booted: Lab, options: str) -> int:
+    """Return the site's HTTP status code, or 0 if curl cannot connect."""
+    request = f"curl -s -m 20 -o /tmp/page -w '%{{http_code}}' {options} https://{RENAMED}"
+    return int(run_on_laptop(booted, request, check=False).said)
+
+
+def await_site(booted: Lab, family: str) -> None:
+    run_on_laptop(
+        booted, f"curl -fsS {family} -m 5 --retry 60 --retry-delay 2 --retry-all-errors https://{RENAMED}"
+    )
+
+
+def is_open(booted: Lab, address: str, port: int) -> bool:
+    connect = ("timeout", "3", "bash", "-c", f": < /dev/tcp/{address}/{port}")
+    return booted[LAPTOP].run(*connect, check=False).status == 0
+
+
+def deploy(booted: Lab, edit: str) -> None:
+    in_clone(booted, f"{edit} && git commit -qam 'Change a setting' && git push -q && gitmesh sync")
+
+
+def set_ipv6(booted: Lab, value: str) -> None:
+    deploy(booted, f"sed -i 's/^ipv6: .*/ipv6: {value}/' nodes/*.yaml")
+
+
+def reboot(booted: Lab, machine: Machine) -> None:
+    """Reboot without the pull, so that the units alone must restore the services."""
+    machine.shell("systemctl disable gitmesh.timer gitmesh.service; systemctl poweroff", check=False)
+    deadline = time.monotonic() + 120
+    while machine.is_on and time.monotonic() < deadline:
+        time.sleep(0.5)
+    machine.cut_power()
+    booted.network.run(machine.name, "sh", "-ec", _RESET_KERNEL)
+    machine.boot()
+
+
+def doctor_problems(machine: Machine, subject: str) -> list[str]:
+    """Return the commands that doctor suggests for problems with `subject`."""
+    findings = json.loads(machine.shell("gitmesh doctor --format json 2> /dev/null", check=False))["findings"]
+    return [each["command"] for each in findings if (each["subject"], each["verdict"]) == (subject, "wrong")]
+
+
+def git_ssh_port(machine: Machine) -> int:
+    return int(machine.shell("podman port example.gitea.gitea 2222").rpartition(":")[2])
 
 
 def in_clone(booted: Lab, line: str) -> str:
@@ -144,9 +232,9 @@ def test_suggested_commands_run_as_root(booted: Lab) -> None:
 def test_sync_wakes_the_node(booted: Lab) -> None:
     server = booted[SERVER]
     server.shell("systemctl stop gitmesh.timer")
-    in_clone(booted, f"gitmesh set gitea@{SERVER} web.name any-name.example.org")
+    in_clone(booted, f"gitmesh set gitea@{SERVER} web.name {RENAMED}")
     in_clone(booted, "git commit -qam 'Rename the site' && git push -q && gitmesh sync")
-    in_clone(booted, "curl -fsS --retry 6 --retry-all-errors https://any-name.example.org")
+    in_clone(booted, f"curl -fsS -4 --retry 6 --retry-all-errors https://{RENAMED}")
     server.shell("systemctl start gitmesh.timer example.gitmesh-controller.deploy.job.service")
 
 
@@ -156,3 +244,77 @@ def test_machine_that_cannot_reach_git_is_not_enrolled(booted: Lab) -> None:
     assert done.status == 1 and "2222" in done.said, done.said
     booted[OUTSIDER].shell("! command -v git")
     assert not in_clone(booted, "git status --short")
+
+
+def test_second_node_with_podman_5_sees_the_ipv6_client(booted: Lab) -> None:
+    second, address = booted[SECOND], ipv6_of(booted, SECOND)
+    in_clone(booted, f"gitmesh node add {SECOND} --on admin@{JUMP} --yes")
+    in_clone(booted, f"gitmesh add gitea --node {SECOND} --yes")
+    second.shell("systemctl restart systemd-networkd")  # it now starts with forwarding enabled
+    inside = "nsenter --net --target=$(podman inspect -f {{.State.Pid}} example.gitea.gitea)"
+    connect = f"exec 3< /dev/tcp/{address}/{git_ssh_port(second)} && head -n 1 <&3"
+    output = in_clone(booted, f"{connect} && ssh root@{JUMP} '{inside} ss -tn'")
+    assert output.startswith("SSH-2.0") and f"[{CLIENT}]" in output
+
+
+def test_allow_list_sees_the_ipv6_client(booted: Lab) -> None:
+    deploy(booted, f"gitmesh set gitea@{SERVER} web.allow 2001:db8:9::/120,{booted.addresses[LAPTOP]}/32")
+    assert site_status(booted, f"-6 --interface {CLIENT}") == 200
+    assert site_status(booted, f"-6 --interface {STRANGER}") == 403
+
+
+def test_commit_disables_and_enables_ipv6(booted: Lab) -> None:
+    database = "podman inspect -f {{.Id}} example.postgres.postgres"
+    before, port = booted[SERVER].shell(database), git_ssh_port(booted[SECOND])
+    set_ipv6(booted, "false")
+    assert (site_status(booted, "-4"), site_status(booted, "-6")) == (200, 0)
+    assert is_open(booted, JUMP, port) and not is_open(booted, ipv6_of(booted, SECOND), port)
+    for name in (SERVER, SECOND):
+        booted[name].shell(f"grep -x 0 {SETTINGS}/all/forwarding && ! podman network ls | grep ipv6")
+    set_ipv6(booted, "true")
+    assert (site_status(booted, "-4"), site_status(booted, "-6")) == (200, 200)
+    assert is_open(booted, ipv6_of(booted, SECOND), port)
+    assert booted[SERVER].shell(database) == before
+
+
+def test_doctor_adds_the_missing_ufw_rule(booted: Lab) -> None:
+    server = booted[SERVER]
+    server.shell("sed -i /podman/d /etc/ufw/after6.rules && ufw reload")
+    assert not is_open(booted, ipv6_of(booted, SERVER), 443)
+    (fix,) = doctor_problems(server, "firewall")
+    server.shell(fix)
+    assert site_status(booted, "-6") == 200
+
+
+def test_ipv6_survives_a_reboot(booted: Lab) -> None:
+    for name in (SERVER, SECOND):
+        reboot(booted, booted[name])
+        booted[name].shell("ip -6 route show default proto ra | grep .")
+        assert not doctor_problems(booted[name], "IPv6")
+    await_site(booted, "-6")
+
+
+@pytest.mark.parametrize("name", [SERVER, SECOND])
+def test_only_public_ports_are_open_without_a_firewall(booted: Lab, name: str) -> None:
+    machine, address = booted[name], ipv6_of(booted, name)
+    machine.shell("ufw disable && nft flush ruleset && systemctl start gitmesh.service")
+    (gitea,) = json.loads(machine.shell("podman inspect example.gitea.gitea"))
+    network = gitea["NetworkSettings"]
+    container = network["Networks"]["example.gitea.public.ipv6"]["GlobalIPv6Address"]
+    booted.network.enclosure.run("ip", "route", "replace", container, "via", address)
+    machine.run("bash", "-c", f": < /dev/tcp/{container}/3000")
+    assert is_open(booted, address, git_ssh_port(machine))
+    assert not is_open(booted, container, 3000)
+    assert not is_open(booted, address, network["Ports"]["3000/tcp"][0]["HostPort"])
+
+
+def test_leave_disables_forwarding(booted: Lab) -> None:
+    booted[SECOND].shell(f"gitmesh leave --yes && grep -x 0 {SETTINGS}/all/forwarding")
+    booted[SECOND].shell("! podman network ls | grep example && ! ls /usr/local/libexec/gitmesh*")
+
+
+def test_site_stays_on_ipv4_if_ipv6_is_disabled(booted: Lab) -> None:
+    server = booted[SERVER]
+    server.shell(f"echo 1 > {SETTINGS}/all/disable_ipv6 && systemctl restart example.caddy.caddy.service")
+    await_site(booted, "-4")
+    assert doctor_problems(server, "IPv6")

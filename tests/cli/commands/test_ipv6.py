@@ -1,0 +1,75 @@
+"""When enrolment sets a node's `ipv6`, what that changes, and the advice about AAAA records."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.keys.node_token import NodeFile
+from gitmesh.app.nodes.remote_enrol import with_ipv6_setting
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.core.model.format_versions import V0_3, V0_4
+from gitmesh.core.model.refusal import Code
+from tests.cli.commands.test_start import HOST, Laptop, laptop
+
+__all__ = ["laptop"]
+pytestmark = pytest.mark.integration
+ADDRESS, OTHER = "2001:db8::7", "2001:db8::8"
+KEYS = f"keys: {{sign: 'ed25519:{'A' * 43}=', seal: 'x25519:{'A' * 43}=', epoch: 1}}\n"
+NODE = "nodes/delphi.yaml"
+
+
+def mesh_with(laptop: Laptop, release: str, node_lines: str) -> Checkout:
+    laptop.init()
+    checkout = open_mesh(Path("example"))
+    settings = re.sub(r"(?m)^gitmesh: .*", f"gitmesh: '{release}'", checkout.files["mesh.yaml"].decode())
+    return checkout.with_files(
+        {"mesh.yaml": settings.encode(), NODE: checkout.files[NODE] + node_lines.encode()}
+    )
+
+
+@pytest.mark.parametrize(
+    ("release", "lines", "has_ipv6", "setting"),
+    [
+        pytest.param(V0_4, "", True, True, id="new node"),
+        pytest.param(V0_4, "", False, None, id="new node without IPv6"),
+        pytest.param(V0_3, "", True, None, id="old format"),
+        pytest.param(V0_4, "ipv6: false\n", True, False, id="declined"),
+        pytest.param(V0_4, KEYS, True, None, id="replacement opens nothing"),
+        pytest.param(V0_4, f"{KEYS}ipv6: true\n", True, True, id="replacement with IPv6"),
+        pytest.param(V0_4, f"{KEYS}ipv6: true\n", False, False, id="replacement without IPv6"),
+    ],
+)
+def test_enrolment_follows_the_machine(
+    laptop: Laptop, release: str, lines: str, has_ipv6: bool, setting: bool | None
+) -> None:
+    checkout = mesh_with(laptop, release, lines)
+    (laptop.ssh / "says").write_text(f"Welcome\nipv6 {ADDRESS}\n" if has_ipv6 else "Welcome\n")
+    file = with_ipv6_setting(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
+    assert file.check(checkout).mesh.nodes["delphi"].ipv6 is setting
+
+
+@pytest.mark.parametrize(("release", "codes"), [(V0_3, [Code.RELEASE_NEEDED]), (V0_4, [])])
+def test_ipv6_needs_its_format(laptop: Laptop, release: str, codes: list[Code]) -> None:
+    _, refusals = mesh_with(laptop, release, "ipv6: true\n").resolve()
+    assert [each.code for each in refusals] == codes
+
+
+@pytest.mark.parametrize(
+    ("address", "records", "mentioned"),
+    [
+        (ADDRESS, [], {ADDRESS}),
+        (ADDRESS, [ADDRESS], set()),
+        (ADDRESS, [OTHER], {ADDRESS, OTHER}),
+        ("", [OTHER], {OTHER}),
+    ],
+)
+def test_start_compares_aaaa_records(
+    laptop: Laptop, address: str, records: list[str], mentioned: set[str]
+) -> None:
+    laptop.names.update(records)
+    done = laptop.start("--dry-run", ipv6=address)
+    assert done.exit_code == 0, done.output
+    assert set(re.findall(r"2001:db8::\d", done.output)) == mentioned
