@@ -1,7 +1,7 @@
 """Keep an edge's routes and port guard in step with its container while `behind-proxy` changes.
 
 The change is rolled back if another program has the new ports. Following the declaration would then move
-every route to a port that is not published, or leave the proxy's port unguarded.
+every route to a port that is not published, and guard the wrong port.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.pull.local_node import LocalNode
 
 
@@ -18,14 +19,17 @@ def with_running_edge(node: LocalNode, declaration: Declaration) -> Declaration:
     specs = dict(declaration.assignments)
     for id_, spec in declaration.assignments.items():
         running = _earlier_edge(node, id_) if "route" in spec.provides else None
-        if running is None:
+        if running is None or _ports(running) == _ports(spec):
             continue
         route, options = spec.provides["route"], running.provides["route"].options
-        if (BEHIND_PROXY in options) != (BEHIND_PROXY in route.options):
-            route = replace(route, options=options)
-        guards = {(each.address, each.port): each for each in (*running.guards, *spec.guards)}
-        specs[id_] = replace(spec, provides={**spec.provides, "route": route}, guards=tuple(guards.values()))
+        if BEHIND_PROXY in options or BEHIND_PROXY in route.options:
+            provides = {**spec.provides, "route": replace(route, options=options)}
+            specs[id_] = replace(spec, provides=provides, guards=running.guards)
     return replace(declaration, assignments=specs)
+
+
+def _ports(spec: AssignmentSpec) -> set[tuple[int, int]]:
+    return {(each.port, each.listens) for container in spec.containers.values() for each in container.publish}
 
 
 def _earlier_edge(node: LocalNode, id_: str) -> AssignmentSpec | None:
@@ -33,6 +37,9 @@ def _earlier_edge(node: LocalNode, id_: str) -> AssignmentSpec | None:
     applied = node.state.applied().assignments.get(id_)
     if applied is None or applied.bundle == node.state.accepted_name():
         return None
-    earlier = node.applied_declaration(id_)
+    try:
+        earlier = node.applied_declaration(id_)
+    except DamagedStateError:
+        return None  # there is no rollback to a damaged bundle
     spec = earlier.assignments.get(id_) if earlier else None
     return spec if spec and "route" in spec.provides else None
