@@ -5,9 +5,12 @@ from __future__ import annotations
 from gitmesh.core.model.condition import Reason
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, systemctl, unit_state
+from gitmesh.host.runtimes.job_results import failure_result, forget_failure
 
 _STARTED_JOBS = "run/gitmesh/first-jobs"
 """One file per started job whose result no pull has seen yet, holding the assignment's digest."""
+_LAST_ATTEMPTS = "run/gitmesh/attempted-jobs"
+"""One file per job, holding the digest with which it was last started."""
 
 
 class JobPendingError(ContainerError):
@@ -22,6 +25,10 @@ def run_init_job(root: RootDir, job: str, unit: str, digest: str, started_units:
     """
     digest_file = f"{_STARTED_JOBS}/{unit}"
     if root.read_if_there(digest_file) != digest.encode():
+        if root.update(f"{_LAST_ATTEMPTS}/{unit}", digest.encode()) and failure_result(root, unit):
+            # The failure belongs to earlier settings. Stopping a retry records another, so stop it first.
+            systemctl("stop", unit)
+            forget_failure(root, unit)
         systemctl("restart", "--no-block", unit)
         root.write(digest_file, digest.encode())
         started_units.add(unit)
