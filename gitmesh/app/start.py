@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.node_token import is_valid_name
+from gitmesh.app.nodes.dns_challenge import DnsAccount
 from gitmesh.app.nodes.install import Survey, refuse_obstacles
 from gitmesh.app.nodes.preflight import (
     FirstMachine,
@@ -58,6 +59,7 @@ class StartOptions(Struct, frozen=True, kw_only=True):
     folder: Path | None
     dns_check: bool
     behind_proxy: str | None
+    dns_account: DnsAccount | None
 
     def proxy_ranges(self) -> tuple[str, ...]:
         """Return the ranges of --behind-proxy in CIDR notation. Raises `UsageError`."""
@@ -79,7 +81,8 @@ def inspect_machine(options: StartOptions) -> Survey:
     """Validate the options and survey the machine, changing nothing. Raises `CommandError`."""
     given = {f"--{name}": getattr(options, name) for name in ("name", "node", "public", "address", "email")}
     check_formats({"DOMAIN": options.domain, "HOST": options.host, **given})
-    options.proxy_ranges()
+    if options.proxy_ranges() and options.dns_account:
+        raise UsageError("--behind-proxy leaves certificates to your proxy\n  omit --dns-provider")
     if options.folder is not None and not (parent := options.folder.resolve().parent).is_dir():
         raise UsageError(f"folder {parent} does not exist", shlex.join(["mkdir", "-p", str(parent)]))
     return survey_first_node(options.host, options.mesh_name)
@@ -113,6 +116,7 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
         email=options.email or f"hostmaster@{options.domain}",
         folder=_mesh_folder(options.folder, name),
         keys=Path.home() / ".gitmesh" / name,
+        dns_account=options.dns_account,
     )
     first = _with_proxy(first, options.proxy_ranges(), survey)
     refuse_obstacles(list(find_obstacles(first, survey, options.dns_check)))

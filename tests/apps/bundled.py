@@ -78,7 +78,8 @@ def load_scenario(module: str) -> ModuleType:
 
 def list_tested_grades(module: str, upstream: bool = UPSTREAM) -> list[str]:
     """Return the grades that the module can earn on a machine, in the order of their tests."""
-    if not select_images(module, upstream):
+    # lego needs a DNS provider, which only tests/lab/test_home_server.py has.
+    if module == "lego" or not select_images(module, upstream):
         return []
     functions = {"restores": "delete", "single-sign-on": "sign_in"}
     return ["runs", *(grade for grade, name in functions.items() if hasattr(load_scenario(module), name))]

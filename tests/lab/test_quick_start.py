@@ -47,7 +47,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=p
     -addext subjectAltName=IP:{ACME} -keyout pebble.key -out pebble.crt
 echo '{{"pebble": {{"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80,
     "tlsPort": 443, "certificate": "/root/pebble.crt", "privateKey": "/root/pebble.key"}}}}' > pebble.json
-systemd-run -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 pebble -config /root/pebble.json
+systemd-run -u pebble -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 pebble -config /root/pebble.json
 curl -sS --retry 30 --retry-all-errors --cacert pebble.crt -o authority.crt https://{ACME}:15000/roots/0
 mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -N --empty-password
 certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt

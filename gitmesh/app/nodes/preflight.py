@@ -17,6 +17,13 @@ from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
 from gitmesh.app.nodes.access import HERE, ssh_settings
+from gitmesh.app.nodes.dns_challenge import (
+    DNS_CHALLENGE_GUIDE,
+    LEGO,
+    DnsAccount,
+    is_private_address,
+    rebind_hint,
+)
 from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
 from gitmesh.app.nodes.proxy_setup import GUIDE
 from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
@@ -78,6 +85,7 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
     keys: Path
     behind_proxy: tuple[str, ...] = ()
     proxy_port: int | None = None
+    dns_account: DnsAccount | None = None
 
     @property
     def proxy_setting(self) -> str:
@@ -103,6 +111,11 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
     def existing_mesh(self) -> Mesh | None:
         """Load the mesh in `folder`, or return None if the folder has no mesh.yaml."""
         return open_mesh(self.folder).mesh if (self.folder / "mesh.yaml").is_file() else None
+
+    def uses_dns_challenge(self) -> bool:
+        """Return whether this run adds lego, or the existing mesh has it."""
+        mesh = self.existing_mesh()
+        return self.dns_account is not None or bool(mesh and f"{LEGO}@{self.node}" in mesh.assignments)
 
     def previous_domain(self) -> str | None:
         """Return the existing mesh's domain if it differs from `domain`, otherwise None."""
@@ -288,10 +301,12 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
         yield f"gitmesh has not been tested with {platform}: see {PLATFORMS_DOC}"
     if not _resolve_host(f"any-name.{first.domain}"):
         where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
+        where += "" if first.is_local else rebind_hint(first.public)
         target = "your proxy" if first.behind_proxy else first.public
         yield (f"*.{first.domain} does not resolve yet: point it, or each site's name, to {target} {where}")
     if not first.behind_proxy:
         yield from _ipv6_warnings(first, survey)
+        yield from _certificate_warnings(first)
     if (old := first.previous_domain()) and (mesh := first.existing_mesh()):
         yield f"the mesh's domain changes from {old} to {first.domain}; its name stays `{first.name}`"
         for id_, assignment in mesh.assignments.items():
@@ -323,6 +338,22 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
     if firewalls := survey.all("beside"):
         yield (
             f"{', '.join(firewalls)} may block container ports: run `gitmesh doctor` on the node after setup"
+        )
+
+
+def _certificate_warnings(first: FirstMachine) -> Iterator[str]:
+    """Yield advice for names under a public domain that would get no certificate."""
+    addresses = _resolve_host(f"any-name.{first.domain}") or _resolve_host(first.public)
+    if first.uses_dns_challenge():
+        if old := first.previous_domain():
+            yield (
+                f"the new certificate will not cover names under {old}; to keep them, first deploy: "
+                f"gitmesh set {LEGO}@{first.node} extra-names '*.{old}'"
+            )
+    elif not first.is_local and any(map(is_private_address, addresses)):
+        yield (
+            "certificate authorities cannot reach a private address: unless your router forwards ports 80 "
+            f"and 443, pass --dns-provider ({DNS_CHALLENGE_GUIDE})"
         )
 
 

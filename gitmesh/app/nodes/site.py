@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.access import HERE, Route
+from gitmesh.app.nodes.dns_challenge import rebind_hint
 from gitmesh.app.nodes.proxy_setup import edge_url
 from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
@@ -89,7 +90,8 @@ class Site(Struct, frozen=True):
             if local and not unresolved:
                 return self.visit(untrusted=untrusted, unresolved=True)
             target = "your proxy" if self.edge_url else node_of(self.edge)
-            return self._unreached(f"{self.name} does not resolve: point it to {target} in DNS")
+            advice = f"point it to {target} in DNS{rebind_hint(self.address)}"
+            return self._unreached(f"{self.name} does not resolve: {advice}")
         except ssl.SSLCertVerificationError as error:
             if local:
                 return self.visit(untrusted=True, unresolved=unresolved)

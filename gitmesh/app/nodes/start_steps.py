@@ -8,6 +8,7 @@ from pathlib import Path
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE
 from gitmesh.app.nodes.access import HERE, Route
+from gitmesh.app.nodes.dns_challenge import certificate_step
 from gitmesh.app.nodes.install import PROGRAM, VENV, Survey, installation_steps
 from gitmesh.app.nodes.preflight import (
     GIT_HOME,
@@ -99,6 +100,8 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
     yield deploy_on_push_step(first)
     if restored and (recovery := first.keys / "recovery.age").is_file():
         yield recover_vault_step(first.host, recovery)
+    if first.dns_account:
+        yield certificate_step(first.dns_account, first.folder, first.node)
 
 
 def deploy_on_push_step(first: FirstMachine) -> ShellStep:

@@ -13,6 +13,7 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes.access import HERE
+from gitmesh.app.nodes.dns_challenge import LEGO, read_dns_account
 from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
 from gitmesh.app.nodes.proxy_setup import edge_url, proxy_instructions
@@ -54,6 +55,18 @@ from gitmesh.report.safe import safe
     help="Serve one HTTP port to your own reverse proxy or tunnel, instead of ports 80 and 443. RANGES are "
     "the addresses or networks that it connects from, separated by commas, such as 127.0.0.1.",
 )
+@click.option(
+    "--dns-provider",
+    metavar="CODE",
+    help="Obtain a wildcard certificate through this DNS provider, so that no port must be open to the "
+    "internet. CODE is lego's name for it, such as cloudflare.",
+)
+@click.option(
+    "--dns-credentials",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="A file with the DNS provider's variables as NAME=value lines. It is encrypted for the vault.",
+)
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
@@ -71,7 +84,9 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     Run the command again to resume after an interruption or `--undo`, or to correct DOMAIN. To install a new
     version, use `gitmesh upgrade`. To replace a lost first node, use `gitmesh recover`.
     """
-    options = StartOptions(domain=domain.lower().removesuffix("."), **settings)
+    domain = domain.lower().removesuffix(".")
+    account = read_dns_account(domain, settings.pop("dns_provider"), settings.pop("dns_credentials"))
+    options = StartOptions(domain=domain, dns_account=account, **settings)
     survey = inspect_machine(options)
     if undo:
         _undo(survey, options.mesh_name, dry_run, yes)
@@ -110,7 +125,7 @@ def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
     mesh = first.existing_mesh()
     if mesh is not None and (url := edge_url(mesh)):
         click.echo(proxy_instructions(f"*.{first.domain}", url))
-    if mesh is not None and not all(each.holds for each in mesh.assignments.values()):
+    if mesh is not None and not all(each.holds or each.module == LEGO for each in mesh.assignments.values()):
         return  # the mesh has applications, so this was an upgrade
     click.echo(f"The root key and the recovery key are in {first.keys}.")
     if copy is None:
@@ -135,6 +150,11 @@ def _print_plan(first: FirstMachine, survey: Survey) -> None:
         f"  the vault (which generates passwords), PostgreSQL, and Caddy on {ports}",
         f"On this machine, the mesh repository is {first.folder} and its two keys are in {first.keys}.",
     ]
+    if first.dns_account:
+        lines.append(
+            f"lego will accept Let's Encrypt's terms, and obtain a certificate for *.{first.domain} "
+            f"through {first.dns_account.provider}."
+        )
     if is_restored(survey):
         lines.append(
             "The server has a backup of that node. The recovery key is copied there "

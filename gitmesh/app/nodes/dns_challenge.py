@@ -1,0 +1,85 @@
+"""The part of `gitmesh start` that obtains a wildcard certificate through the operator's DNS provider."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.hand import read_secret_file
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.core.model.hostname import LOCAL_SUFFIXES
+from gitmesh.trust.secret import Secret
+
+LEGO = "lego"
+DNS_CHALLENGE_GUIDE = "docs/how-to/tls.md#without-open-ports"
+_PRIVATE_NETWORKS = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")
+_CREDENTIALS_LINE = re.compile(rb"|#.*|(export +)?[A-Z][A-Z0-9_]* *=[^=].*")
+_PROVIDER_LIST = "https://go-acme.github.io/lego/dns/ lists the providers and their variables"
+_CREDENTIALS_HELP = (
+    "write your provider's variables to a file, one on each line, such as CF_DNS_API_TOKEN=...\n"
+    f"{_PROVIDER_LIST}"
+)
+
+
+class DnsAccount(Struct, frozen=True):
+    """lego's code for a DNS provider, and that provider's environment variables."""
+
+    provider: str
+    credentials: Secret
+
+
+def read_dns_account(domain: str, provider: str | None, file: Path | None) -> DnsAccount | None:
+    """Return the account that the options describe, or None if both are absent. Raises `UsageError`."""
+    if provider is None and file is None:
+        return None
+    if provider is None or file is None:
+        raise UsageError(f"pass both --dns-provider and --dns-credentials\n{_CREDENTIALS_HELP}")
+    if not re.fullmatch("[a-z0-9-]+", provider):
+        raise UsageError(f"--dns-provider must be a code such as cloudflare or route53\n{_PROVIDER_LIST}")
+    if f".{domain}".endswith(LOCAL_SUFFIXES):
+        raise UsageError(
+            f"public authorities do not certify the local domain {domain}\n"
+            "use a domain of your own, or a free one from a provider such as DuckDNS"
+        )
+    try:
+        credentials = read_secret_file(file)
+    except (UsageError, OSError):
+        # The argument is not quoted, because it may be the token itself.
+        raise UsageError(f"--dns-credentials must name a readable file\n{_CREDENTIALS_HELP}") from None
+    if b"=" not in credentials.reveal():
+        raise UsageError(f"{file} has no NAME=value line\n{_CREDENTIALS_HELP}")
+    for number, line in enumerate(credentials.reveal().splitlines(), 1):
+        if not _CREDENTIALS_LINE.fullmatch(line.strip()):
+            raise UsageError(f"{file}:{number}: the line is not NAME=value\n{_CREDENTIALS_HELP}")
+    return DnsAccount(provider, credentials)
+
+
+def is_private_address(host: str) -> bool:
+    """Return whether `host` is an IPv4 address of a home network or VPN, rather than a name or public."""
+    try:
+        return any(ip_address(host) in ip_network(each) for each in _PRIVATE_NETWORKS)
+    except ValueError:
+        return False
+
+
+def rebind_hint(address: str) -> str:
+    """Return a suffix for the advice to create a DNS record, because routers hide private answers."""
+    hint = "; if the record exists, exempt the domain from your router's DNS rebind protection"
+    return hint if is_private_address(address) else ""
+
+
+def certificate_step(account: DnsAccount, folder: Path, node: str) -> ShellStep:
+    """Return the step that adds lego to a deployed mesh, or corrects its account, and waits for it."""
+    hand = ["gitmesh", "hand", "--new", f"{LEGO}@{node}.credentials", "--stdin"]
+    add = ["gitmesh", "add", LEGO, "--node", node, "--set", f"provider={account.provider}", "--yes"]
+    return ShellStep(
+        folder,
+        f"{shlex.join(hand)}\n{shlex.join(add)}",
+        account.credentials.reveal,
+        "Encrypt the DNS credentials for the vault, and obtain the certificate. This can take a few minutes.",
+    )
