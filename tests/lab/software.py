@@ -62,7 +62,7 @@ def quick_start_images(authority: str) -> dict[str, Image]:
     forge = PROJECT / ".venv/forge/bin"
     for each in ("gitea", "caddy"):
         require((forge / each).exists(), f"no {each} (conda-forge has it)")
-    usual = ("git", "bash", "curl", "head", "tr", "touch", "sed", "grep", "sync", "true")
+    usual = ("git", "bash", "curl", "head", "tr", "touch", "sed", "grep", "sync", "true", "sha256sum")
     return {
         GITEA: Image(
             programs=[f"/usr/bin/{each}" for each in usual],
