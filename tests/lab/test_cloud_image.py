@@ -169,7 +169,7 @@ def reboot(booted: Lab, machine: Machine) -> None:
 def doctor_problems(machine: Machine, subject: str) -> list[str]:
     """Return the commands that doctor suggests for problems with `subject`."""
     findings = json.loads(machine.shell("gitmesh doctor --format json 2> /dev/null", check=False))["findings"]
-    return [each["command"] for each in findings if (each["subject"], each["verdict"]) == (subject, "wrong")]
+    return [each["command"] for each in findings if (each["subject"], each["state"]) == (subject, "wrong")]
 
 
 def git_ssh_port(machine: Machine) -> int:

@@ -28,6 +28,7 @@ case "$*" in
 *next@*uname*) exec echo aarch64 ;;
 *delphi@*uname*) exit 255 ;;
 *uname*) exec echo x86_64 ;;
+*inet6*) exit ;;
 esac
 case "$2 $3" in
 *clash*cat*) printf 'eth1\\t0004D50A\\t00000000\\t0001\\t0\\t0\\t0\\t00FFFFFF\\t0\\t0\\t0\\n' ;;
