@@ -14,6 +14,9 @@ requires:
     default: ''
   data:  {host: directory, owner: '0:0', mode: '0700'}
   facts: {mesh: facts}
+exceptions:
+  1.1.1.1: Cloudflare's public DNS resolver
+  8.8.8.8: Google's public DNS resolver
 containers:
   lego:
     image: docker.io/goacme/lego:v5.7.0@sha256:9fe6151508c0e1ddc51a6d3e474353520f4b008782bf0c6d31676da72e6d4766

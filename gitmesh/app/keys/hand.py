@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO
 
@@ -12,6 +12,7 @@ from gitmesh.app.keys.certificate import prepare_certificate
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import has_embedded_secret
@@ -19,6 +20,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.handed_values import why_unwritable
 from gitmesh.repo.git.path_grammar import DOCUMENT_LIMIT, PathFault, Shape, classify_path
+from gitmesh.repo.yaml.document import read
 from gitmesh.trust.documents import Root
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.sops_rules import RULES, sops_rules
@@ -54,8 +56,7 @@ def hand_secret(
         f"used by {reader_names}; encrypted for the vault on {root.roles.vault.node} and {len(to) - 1} "
         f"recovery key{'s' * (len(to) != 2)}",
         *affix_notes,
-        *_variable_warnings(value, readers),
-        *([_NEWLINE_WARNING] if not readers and re.fullmatch(rb".*\n", value.reveal()) else []),
+        *(() if _is_whole_file(name, readers) else _single_value_warnings(value, readers)),
         *certificate_notes,
         *_replacement_warnings(checkout, readers),
         *left_out,
@@ -161,14 +162,23 @@ def _strip_module_affixes(
     return Secret(stripped), [note] * (stripped != raw)
 
 
-def _variable_warnings(value: Secret, readers: Mapping[str, ResolvedSecret]) -> list[str]:
-    """Return a warning for a value that includes its variable's name, unless it is read as a whole file."""
-    is_file = any(each.schema.get("lines") == "many" for each in readers.values())
-    if is_file or not re.fullmatch(rb"(export )?[A-Z][A-Z0-9]*_[A-Z0-9_]+=[^=\n][^\n]*\n?", value.reveal()):
-        return []
-    return [
-        "warning: the value looks like a line of .env (NAME=value); if it is, supply only the part after `=`"
-    ]
+def _is_whole_file(name: str, readers: Mapping[str, ResolvedSecret]) -> bool:
+    """Return whether the secret may have many lines. Before `add`, only the bundled module can tell."""
+    path = module_path(name.partition("@")[0])
+    if readers or path not in release_files():
+        return any(each.schema.get("lines") == "many" for each in readers.values())
+    requires = read(path, release_files()[path])[0].get("requires", {})
+    return bool(requires.get(name.partition(".")[2], {}).get("lines") == "many")
+
+
+def _single_value_warnings(value: Secret, readers: Mapping[str, ResolvedSecret]) -> Iterator[str]:
+    if re.fullmatch(rb"(export )?[A-Z][A-Z0-9]*_[A-Z0-9_]+=[^=\n][^\n]*\n?", value.reveal()):
+        yield (
+            "warning: the value looks like a line of .env (NAME=value); if it is, supply only the part "
+            "after `=`"
+        )
+    if not readers and re.fullmatch(rb".*\n", value.reveal()):
+        yield _NEWLINE_WARNING
 
 
 def _check_contracts(name: str, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:

@@ -210,6 +210,20 @@ def test_prompts_for_a_secret(world, monkeypatch):
     assert "monitor@athens.licence" in committed(world).mesh.handed
 
 
+def test_lego_is_added_and_corrected_with_the_same_commands(world, tmp_path):
+    prepare(world)
+    name, versions = "lego@delphi.credentials", set()
+    for provider in ("cloudfare", "cloudflare"):
+        (tmp_path / "dns.env").write_text(f"CF_DNS_API_TOKEN=token-for-{provider}\n")
+        handed = gitmesh("hand", "--new", name, "--file", tmp_path / "dns.env", "--repo", world.mesh)
+        assert handed.exit_code == 0 and "warning" not in handed.output
+        add(world, "lego", "--node", "delphi", "--set", f"provider={provider}", "--yes")
+        mesh = committed(world).mesh
+        assert mesh.assignments["lego@delphi"].values["provider"] == provider
+        versions.add(mesh.handed[name])
+    assert len(versions) == 2
+
+
 def test_missing_edge_is_named_and_then_holds_its_seat(world):
     git(world.mesh, "rm", "-q", "assignments/delphi/caddy.yaml")
     prepare(world)
