@@ -17,6 +17,7 @@ from gitmesh.app.nodes.ssh import (
     LoginRejectedError,
     SshError,
     UnreachableError,
+    check_login,
     root_command,
     run_as_root,
 )
@@ -90,6 +91,28 @@ def test_failed_jump_host_does_not_mean_that_the_node_is_down(
     with pytest.raises(SshError) as caught:
         run_as_root(route, ["true"], options=options)
     assert caught.type is error and reason in caught.value.reason
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "ssh: connect to host node port 22: {}",
+        "channel 0: open failed: connect failed: {}\nstdio forwarding failed",
+    ],
+)
+@pytest.mark.parametrize(
+    ("cause", "error"),
+    [
+        ("Connection timed out", HostDownError),
+        ("No route to host", HostDownError),
+        ("Network is unreachable", UnreachableError),
+        ("Name or service not known", UnreachableError),
+    ],
+)
+def test_node_is_down_only_if_its_address_was_tried(message: str, cause: str, error: type[SshError]) -> None:
+    with pytest.raises(SshError) as caught:
+        check_login(Route("node"), 255, message.format(cause).encode())
+    assert caught.type is error
 
 
 def test_failed_program_is_not_a_failed_login(options: tuple[str, ...]) -> None:

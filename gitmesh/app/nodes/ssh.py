@@ -42,6 +42,8 @@ _PROXY_CLOSED = re.compile(r"UNKNOWN port 65535|^kex_exchange_identification|^st
 """The lines that ssh prints after the cause of a jump host's failure."""
 _CONNECT_FAILED, _FORWARD_FAILED = "ssh: connect to host ", "open failed: connect failed"
 """The messages for a failed connection to the first hop, and from a jump host to the next."""
+_NO_ANSWER = ("Connection refused", "timed out", "No route to host", "Host is down")
+"""The causes that concern the destination, unlike a failed name lookup or a client without IPv6."""
 
 
 class SshError(CommandError):
@@ -133,7 +135,7 @@ def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> 
     problem, has_proxy = f"cannot reach {host} over SSH", causes != lines
     if has_proxy and not causes:
         raise _ProxyClosedError(problem, "the jump host or proxy closed the connection", login)
-    if (_FORWARD_FAILED if has_proxy else _CONNECT_FAILED) in reason:
+    if (_FORWARD_FAILED if has_proxy else _CONNECT_FAILED) in reason and reason.endswith(_NO_ANSWER):
         raise HostDownError(problem, reason, login)
     raise UnreachableError(problem, reason, login)
 
