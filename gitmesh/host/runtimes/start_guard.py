@@ -58,7 +58,8 @@ broken_off() {{
 }} 2> /dev/null
 # Like the pull, compare device numbers. With Rust coreutils, stat's %m differs for bind mounts.
 mount_point() {{
-    path=$(readlink -e "$folder") && device=$(stat --format=%d "$path") || return
+    # Without the slash, stat accepts an automount point whose disk cannot be mounted.
+    path=$(readlink -e "$folder") && device=$(stat --format=%d "$path/") || return
     while test -n "$path" && test "$(stat --format=%d "${{path%/*}}/")" = "$device"; do
         path=${{path%/*}}
     done
