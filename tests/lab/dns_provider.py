@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.lab.image import Image
 from tests.real import require
 
-TOKEN = "SECRET$to*ken/&="
+TOKEN = "SECRET$to*ken #/&="
 _PROGRAMS = Path(__file__).parent / "programs"
 ZONE_SERVER = ("pebble-challtestsrv", "-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=")
 API_SERVER = ("/usr/bin/python3", str(_PROGRAMS / "dns_api.py"))
@@ -31,9 +31,9 @@ def credentials(address: str, token: str = TOKEN) -> str:
     """Return a credentials file for the provider and pebble at `address`, in the styles that people write."""
     return (
         "# The DNS account\n"
-        f"export HTTPREQ_ENDPOINT=http://{address}:8056\r\n"
+        f"export HTTPREQ_ENDPOINT=http://{address}:8056 # the API\r\n"
         'HTTPREQ_USERNAME = "ada"\n'
-        f"HTTPREQ_PASSWORD='{token}'\n"
+        f"HTTPREQ_PASSWORD='{token}'  # the zone's token\n"
         "HTTPREQ_POLLING_INTERVAL=0\n\n"
         f"LEGO_SERVER=https://{address}:14000/dir\n"
         f"LEGO_DNS_RESOLVERS={address}:8053\n"

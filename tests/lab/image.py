@@ -80,7 +80,7 @@ class Image:
         with tarfile.open(tar, "w") as archive:
             paths = self._paths()
             for name, target in _LINKS.items():
-                if f"/{name}" in paths:
+                if f"/{name}" in paths or name in self.copied:
                     continue
                 link = tarfile.TarInfo(name)
                 link.type, link.linkname = tarfile.SYMTYPE, target

@@ -57,10 +57,6 @@ def in_clone(booted: Lab, line: str, check: bool = True) -> str:
     return run_on_laptop(booted, f"cd example && {line}", check=check).said
 
 
-def deploy(booted: Lab, edit: str) -> None:
-    in_clone(booted, f"{edit} && git commit -qam 'Change the mesh' && git push -q")
-
-
 def write_credentials(booted: Lab, token: str) -> None:
     """Write the operator's file, with a setting that makes every certificate due for renewal."""
     (booted[LAPTOP].home / "dns.env").write_text(f"{credentials(ACME, token)}\nLEGO_RENEW_DAYS=9999\n")
@@ -89,7 +85,8 @@ def problems(booted: Lab) -> set[tuple[str, str]]:
 def test_start_reports_a_mistyped_token(booted: Lab) -> None:
     write_credentials(booted, f"{TOKEN}x")
     done = run_on_laptop(booted, START, check=False)
-    assert done.status == 1 and "unknown token" in done.said and TOKEN not in done.said, done.said
+    assert done.status == 1 and "presenting token" in done.said and TOKEN not in done.said, done.said
+    assert "unknown token [HTTPREQ_PASSWORD]" in in_clone(booted, "gitmesh logs lego")
 
 
 def test_corrected_start_and_add_lead_to_a_trusted_site(booted: Lab) -> None:
@@ -113,13 +110,14 @@ def test_failing_renewal_is_a_problem_until_the_token_is_replaced(booted: Lab) -
     (booted[LAPTOP].home / "token").write_text(f"{TOKEN}2")
     run_due_renewal(booted)
     wait_until(lambda: problems(booted) == {(LEGO, "job-failed")})
+    booted[SERVER].reboot()
+    wait_until(lambda: problems(booted) == {(LEGO, "job-failed")})
     assert run_on_laptop(booted, "cd example && gitmesh status", check=False).status == 1
     assert trusted_serial(booted) == serial
 
     write_credentials(booted, f"{TOKEN}2")
-    deploy(booted, f"gitmesh hand {LEGO}.credentials --file ~/dns.env")
-    wait_until(lambda: not problems(booted), 600)
-    assert trusted_serial(booted) != serial
+    in_clone(booted, f"gitmesh hand {LEGO}.credentials --file ~/dns.env && gitmesh add lego --yes")
+    wait_until(lambda: not problems(booted) and trusted_serial(booted) != serial)
 
 
 def test_token_is_not_in_logs_or_git(booted: Lab) -> None:
@@ -130,5 +128,5 @@ def test_token_is_not_in_logs_or_git(booted: Lab) -> None:
 
 
 def test_site_has_no_certificate_without_lego(booted: Lab) -> None:
-    deploy(booted, f"gitmesh unassign lego {SERVER}")
+    in_clone(booted, f"gitmesh unassign lego {SERVER} && git commit -qam 'Remove lego' && git push -q")
     wait_until(lambda: (f"caddy@{SERVER}", "awaits-certificate") in problems(booted))

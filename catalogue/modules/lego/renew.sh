@@ -2,8 +2,7 @@
 # Keeps /data/current.pem valid for $NAMES. Until the next attempt is due, it repeats the last result, so that
 # a failure stays visible and frequent retries do not exhaust the certificate authority's rate limits.
 #
-#   --check-settings  also run lego if the settings or credentials changed
-#   --now             run lego in any case
+# With --check-settings, it tries changed settings at once, and accepts those that have worked before.
 set -eu
 umask 077
 cd /data
@@ -19,7 +18,8 @@ digest() { sha256sum | cut -c1-16; }
 read_credentials() {
     { cat $credentials; echo; } |
         sed -E -e 's/^[[:space:]]*(export +)?//; s/[[:space:]]+$//; /^(#|$)/d; s/ *= */=/' \
-            -e "s/^([^=]*)=([\"'])(.*)\\2\$/\\1=\\3/"
+            -e "s/^([^=]*=[^\"'][^[:space:]]*)[[:space:]]+#.*/\\1/" \
+            -e "s/^([^=]*=)(\"([^\"]*)\"|'([^']*)')([[:space:]]+#.*)?\$/\\1\\3\\4/"
 }
 
 # Some providers put the token into a URL, and lego's errors quote that URL. Only the shell handles the
@@ -63,20 +63,25 @@ fi
 
 exec 9> lock
 flock 9
+test -s current.pem || rm -f settings-work
 if test "${1-}" = --check-settings; then
     settings=$(env | grep -v ^HOSTNAME= | sort | cat - $credentials | digest)
-    grep -qsx "$settings" settings || rm -f last-attempt
+    grep -qsx "$settings" settings || rm -f last-attempt settings-work
     echo "$settings" > settings
+    # A server often boots before its router, so leave a due renewal to the scheduled job.
+    test ! -e settings-work || exit 0
 fi
 
 result=none attempted=0 delay=0
 test ! -s last-attempt || read -r result attempted delay < last-attempt
 elapsed=$(($(date +%s) - attempted))
 # The elapsed time is negative if the clock was ahead.
-if test "${1-}" != --now && test $elapsed -ge 0 && test $elapsed -lt "$delay"; then
-    test "$result" = failed || exit 0
-    cat last-attempt.log
-    exit 1
+if test $elapsed -ge 0 && test $elapsed -lt "$delay"; then
+    if test "$result" = failed; then
+        cat last-attempt.log
+        exit 1
+    fi
+    test ! -e settings-work || exit 0
 fi
 
 # As a container's first process, the shell receives only trapped signals, and only while it is in `wait`.
@@ -86,10 +91,13 @@ rm -f succeeded
 wait
 
 if test -e succeeded; then
+    mv succeeded settings-work
     echo "succeeded $(date +%s) $check_seconds" > last-attempt
     exit 0
 fi
 delay=$first_retry_seconds
 test "$result" != failed || delay=$retry_seconds
+echo "lego retries after 15 minutes, then hourly; to retry now, add a comment to the credentials and supply them again" |
+    tee -a last-attempt.log
 echo "failed $(date +%s) $delay" > last-attempt
 exit 1

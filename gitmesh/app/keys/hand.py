@@ -16,6 +16,7 @@ from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import has_embedded_secret
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.handed_values import why_unwritable
@@ -164,11 +165,13 @@ def _strip_module_affixes(
 
 def _is_whole_file(name: str, readers: Mapping[str, ResolvedSecret]) -> bool:
     """Return whether the secret may have many lines. Before `add`, only the bundled module can tell."""
-    path = module_path(name.partition("@")[0])
+    assignment, _, key = name.partition(".")
+    path = module_path(module_of(assignment))
     if readers or path not in release_files():
         return any(each.schema.get("lines") == "many" for each in readers.values())
-    requires = read(path, release_files()[path])[0].get("requires", {})
-    return bool(requires.get(name.partition(".")[2], {}).get("lines") == "many")
+    module, _ = read(path, release_files()[path])
+    requirement = module.get("requires", {}).get(key, {})
+    return bool(requirement.get("lines") == "many")
 
 
 def _single_value_warnings(value: Secret, readers: Mapping[str, ResolvedSecret]) -> Iterator[str]:

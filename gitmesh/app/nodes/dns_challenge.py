@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 from pathlib import Path
 
 from msgspec import Struct
@@ -13,11 +13,11 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.hand import read_secret_file
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
+from gitmesh.core.model.wireguard import PRIVATE_NETWORKS
 from gitmesh.trust.secret import Secret
 
 LEGO = "lego"
 DNS_CHALLENGE_GUIDE = "docs/how-to/tls.md#without-open-ports"
-_PRIVATE_NETWORKS = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")
 _CREDENTIALS_LINE = re.compile(rb"|#.*|(export +)?[A-Z][A-Z0-9_]* *=[^=].*")
 _PROVIDER_LIST = "https://go-acme.github.io/lego/dns/ lists the providers and their variables"
 _CREDENTIALS_HELP = (
@@ -62,7 +62,7 @@ def read_dns_account(domain: str, provider: str | None, file: Path | None) -> Dn
 def is_private_address(host: str) -> bool:
     """Return whether `host` is an IPv4 address of a home network or VPN, rather than a name or public."""
     try:
-        return any(ip_address(host) in ip_network(each) for each in _PRIVATE_NETWORKS)
+        return any(ip_address(host) in each for each in PRIVATE_NETWORKS)
     except ValueError:
         return False
 

@@ -26,6 +26,7 @@ from gitmesh.core.resolve.grants import name_server_warnings, public_address_war
 from gitmesh.core.resolve.mass_removal import removed_node_warnings
 from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.routes import uncovered_name_warnings
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import superseded_files
@@ -45,6 +46,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += unread_handed_warnings(mesh, resolution.secrets)
     found += map(_replay_warning, replayed_handed_files(checkout))
     found += unused_setting_warnings(checkout, resolution, int(time.time()))
+    found += uncovered_name_warnings(resolution.reader)
     found += untracked_warnings(checkout)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]

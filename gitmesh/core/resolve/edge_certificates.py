@@ -5,6 +5,7 @@ The edge declares no requirement for it, so that copies of the caddy module from
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -16,6 +17,8 @@ from gitmesh.core.model.mesh import Assignment, Mesh, Provisioner
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError, scalar_text
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+_CERTIFIABLE_NAME = re.compile(r"(\*\.)?([a-z0-9-]+\.)+[a-z0-9-]+")
 
 
 def certificate_source(reader: FieldReader, node: str) -> CertificateSource | None:
@@ -29,7 +32,7 @@ def certificate_source(reader: FieldReader, node: str) -> CertificateSource | No
             names = scalar_text(reader.text(serves.get("names", ()), provider.id))
             binding = reader.bindings.get((provider.id, directory))
             location = str(binding.fields.get("location", "")) if binding else ""
-            return CertificateSource(provider.id, location, list(filter(None, names.split(","))))
+            return CertificateSource(provider.id, location, names.removesuffix(",").split(","))
     return None
 
 
@@ -69,6 +72,9 @@ def _source_problem(reader: FieldReader, provider: Assignment) -> tuple[str, Fix
     if not source.directory:
         return "the certificate has no directory", Fix("serve a directory requirement's name as `directory`")
     for name in source.names:
+        if not _CERTIFIABLE_NAME.fullmatch(name):
+            fix = Fix("list host names and wildcards, such as `example.org,*.git.example.org`")
+            return f"`{name}` is not a valid name for a certificate", fix
         if name.endswith(LOCAL_SUFFIXES):
             fix = Fix("use only names in public DNS, starting with `domain` in mesh.yaml")
             return f"public authorities do not certify the local name {name}", fix

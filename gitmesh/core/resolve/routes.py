@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cache, partial
 from itertools import accumulate
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, proxy_ranges, supports_proxy
 from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname, covers_hostname
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
@@ -92,6 +93,29 @@ def check_proxy(draft: ResolutionDraft) -> Iterator[Refusal]:
             message = f"`{BEHIND_PROXY}` applies to the holder of `{EDGE_SEAT}`, but the seat has no holder"
             fix = Fix("hold the seat", f"gitmesh assign {edge.module} {edge.node} --hold {EDGE_SEAT}")
             yield Refusal(Code.ROUTE_BAD, edge.id, message, at, answers=(fix,))
+
+
+def uncovered_name_warnings(reader: FieldReader) -> Iterator[Refusal]:
+    """Warn about public names outside the certificate that their edge is given, as after a domain change."""
+    source_on = cache(partial(certificate_source, reader))
+    for route in reader.bindings.values():
+        source = source_on(node_of(route.by)) if route.contract.name == "route" else None
+        if source is None or "name" not in route.contract.asks:
+            continue
+        try:
+            claims = () if "certificate" in route_options(reader, route) else route_claims(reader, route)
+        except UnreadableFieldError:
+            continue
+        asks = {name: ask for ask, name, _ in claims}
+        for name, ask in asks.items():
+            if not name.endswith(LOCAL_SUFFIXES) and not covers_hostname(source.names, name):
+                yield Refusal(
+                    Code.ROUTE_BAD,
+                    f"{route.consumer.id}.{route.requirement.name}.{ask}",
+                    f"the certificate of {source.by} does not cover {name}, so that name needs open ports",
+                    ask_location(route, ask),
+                    answers=(Fix(f"add the name to `extra-names` of {source.by}"),),
+                )
 
 
 def _uncertified_wildcards(

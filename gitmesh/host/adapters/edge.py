@@ -36,16 +36,16 @@ from gitmesh.host.adapters.base import (
     Rotation,
     server_address,
 )
-from gitmesh.host.adapters.edge_certificate import missing_certificate_hint, read_provided_certificate
+from gitmesh.host.adapters.edge_certificate import missing_certificate_hint, with_provided_certificate
 from gitmesh.host.adapters.edge_proxy import FrontProxy
 from gitmesh.host.adapters.edge_routes import (
     STREAM_CLOSE_DELAY,
     Routes,
     https_port,
+    inline_chain,
     own_certificate_names,
     route_fingerprints,
     route_owners,
-    with_inline_certificate,
     with_routes,
     without_delay,
 )
@@ -80,7 +80,7 @@ class CaddyEdge:
     def observe(self, backend: Backend) -> Mapping[str, str]:
         """Return a fingerprint of each identity's routes, which a renewed certificate also changes."""
         config, _ = self._read_config(backend)
-        return route_fingerprints(with_inline_certificate(config, read_provided_certificate(backend)))
+        return route_fingerprints(with_provided_certificate(backend, config))
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
@@ -138,10 +138,9 @@ class CaddyEdge:
     def _update_routes(self, backend: Backend, routes: Routes, removed: Collection[str]) -> int:
         """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
         edit = partial(with_routes, removed=removed, proxy=FrontProxy.of(backend))
-        certificate = read_provided_certificate(backend)
         for _ in range(_TRIES):
             running, etag = self._read_config(backend)
-            config = with_inline_certificate(running, certificate)
+            config = with_provided_certificate(backend, running)
             if edit(config, routes) == running:
                 return https_port(config)
             status, message = self._write_config(backend, edit(config, routes, rewrite=True), etag)
@@ -188,10 +187,11 @@ class CaddyEdge:
         for name in own_certificate_names(config):
             with suppress(NotReadyError, RejectedError):  # `confirm` reports these
                 served = self._read_certificate(backend, https_port(config), name)
-                start, end = served.not_valid_before_utc, served.not_valid_after_utc
-                # Caddy renews automatic certificates earlier, with a third of their lifetime left.
-                if end - datetime.now(UTC) < min(timedelta(days=30), (end - start) / 4):
+                if end := _near_expiry(served):
                     yield f"the certificate of {name} expires on {end:%Y-%m-%d}; supply a renewed one"
+        chain = inline_chain(config)
+        if chain and (end := _near_expiry(x509.load_pem_x509_certificate(chain.encode()))):
+            yield f"the wildcard certificate expires on {end:%Y-%m-%d}, and its provider has not renewed it"
 
     def _read_certificate(self, backend: Backend, port: int, name: str) -> x509.Certificate:
         port = backend.ports.get(port, port)
@@ -220,6 +220,12 @@ class CaddyEdge:
         if not _covers_name(served, name):
             raise NotReadyError(f"the certificate of {name} (Caddy serves a certificate for another name)")
         return served
+
+
+def _near_expiry(certificate: x509.Certificate) -> datetime | None:
+    """Return the expiry if it is near. Automatic renewals are earlier, with a third of the lifetime left."""
+    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return end if end - datetime.now(UTC) < min(timedelta(days=30), (end - start) / 4) else None
 
 
 def _covers_name(certificate: x509.Certificate, name: str) -> bool:

@@ -1,6 +1,8 @@
-"""Read the certificate that another assignment on the edge's node, such as lego, keeps renewed."""
+"""Serve the certificate that another assignment on the edge's node, such as lego, keeps renewed."""
 
 from __future__ import annotations
+
+from typing import Any
 
 from msgspec import convert
 
@@ -9,22 +11,24 @@ from gitmesh.core.model.hostname import covers_hostname
 from gitmesh.core.model.ids import module_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Backend
+from gitmesh.host.adapters.edge_routes import with_inline_certificate
 from gitmesh.trust.pem import canonical_pem
 from gitmesh.trust.secret import Secret
 
 _FILE = "current.pem"
 
 
-def read_provided_certificate(backend: Backend) -> Secret | None:
-    """Return the chain and its key, or None until there is a usable file. The provider reports failures."""
+def with_provided_certificate(backend: Backend, config: Any) -> Any:
+    """Return Caddy's configuration with the provider's current certificate, or without a former one's."""
     source = _source(backend)
     if source is None:
-        return None
+        return with_inline_certificate(config, None)
     try:
         with RootDir(backend.root) as root:
-            return canonical_pem(Secret(root.read(f"{source.directory}/{_FILE}")))
+            pem = canonical_pem(Secret(root.read(f"{source.directory}/{_FILE}")))
     except (OSError, ValueError):
-        return None
+        return config  # sites must stay up while the provider's directory is unmounted, moved or restored
+    return with_inline_certificate(config, pem)
 
 
 def missing_certificate_hint(backend: Backend, name: str) -> str:

@@ -144,15 +144,22 @@ def _load_certificates(config: Any) -> None:
         _create_object(config, "apps", "tls", "certificates")["load_files"] = after
 
 
+def inline_chain(config: Any) -> str:
+    """Return the managed inline certificate without its key, or ""."""
+    loaded = _nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
+    return next((each["certificate"] for each in loaded if each.get("tags") == [CERTIFICATE]), "")
+
+
 def with_inline_certificate(config: Any, pem: Secret | None) -> Any:
-    """Return a copy of `config` in which `pem` is the only managed inline certificate.
+    """Return a copy of `config` in which the canonical `pem` is the only managed inline certificate.
 
     Unlike a mounted file, an inline certificate is replaced by a reload, which interrupts no site.
     """
     before = _nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
     after = [each for each in before if each.get("tags") != [CERTIFICATE]]
     if pem is not None:
-        after.append({"certificate": pem.text(), "key": pem.text(), "tags": [CERTIFICATE]})
+        chain, marker, key = pem.text().partition("-----BEGIN PRIVATE KEY")
+        after.append({"certificate": chain, "key": marker + key, "tags": [CERTIFICATE]})
     if after != before:
         config = copy.deepcopy(config or {})
         _create_object(config, "apps", "tls", "certificates")["load_pem"] = after

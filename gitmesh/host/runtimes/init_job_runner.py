@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from gitmesh.core.model.condition import Reason
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.programs import ContainerError, systemctl, unit_state
+from gitmesh.host.node.programs import ContainerError, run, systemctl, unit_state
 from gitmesh.host.runtimes.job_results import failure_result, forget_failure
 
 _STARTED_JOBS = "run/gitmesh/first-jobs"
@@ -17,6 +19,21 @@ class JobPendingError(ContainerError):
     """A job has not finished but may do so soon."""
 
 
+def forget_outdated_failures(root: RootDir, unit: str, digest: str, frequent_jobs: Iterable[str]) -> None:
+    """Before the init job `unit` runs with a new digest, forget the failures of earlier settings.
+
+    They would end the operator's wait for a correction. A frequent job soon fails again if it is not fixed.
+    """
+    if not root.update(f"{_LAST_ATTEMPTS}/{unit}", digest.encode()):
+        return
+    if failure_result(root, unit):
+        systemctl("stop", unit)  # interrupting a retry records another failure
+    for each in (unit, *frequent_jobs):
+        if failure_result(root, each):
+            run("systemctl", "reset-failed", each)
+            forget_failure(root, each)
+
+
 def run_init_job(root: RootDir, job: str, unit: str, digest: str, started_units: set[str]) -> None:
     """Start an init job once for this assignment digest, and raise `ContainerError` unless it succeeded.
 
@@ -25,10 +42,6 @@ def run_init_job(root: RootDir, job: str, unit: str, digest: str, started_units:
     """
     digest_file = f"{_STARTED_JOBS}/{unit}"
     if root.read_if_there(digest_file) != digest.encode():
-        if root.update(f"{_LAST_ATTEMPTS}/{unit}", digest.encode()) and failure_result(root, unit):
-            # The failure belongs to earlier settings. Stopping a retry records another, so stop it first.
-            systemctl("stop", unit)
-            forget_failure(root, unit)
         systemctl("restart", "--no-block", unit)
         root.write(digest_file, digest.encode())
         started_units.add(unit)

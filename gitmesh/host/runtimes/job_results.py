@@ -80,6 +80,11 @@ def is_overdue(root: RootDir, unit: str, schedule: str, now: float) -> bool:
     return now - last.st_mtime > _long_interval_seconds(schedule) + 60  # let the timer fire first
 
 
+def is_frequent(schedule: str) -> bool:
+    """Return whether a job runs at an interval of less than an hour."""
+    return schedule.startswith("every ") and not _long_interval_seconds(schedule)
+
+
 def _long_interval_seconds(schedule: str) -> int:
     """Return the interval of an `every` schedule of at least an hour, or 0 for other schedules."""
     every = seconds(schedule.removeprefix("every ")) if schedule.startswith("every ") else 0

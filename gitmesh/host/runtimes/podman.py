@@ -64,9 +64,14 @@ from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
 from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
-from gitmesh.host.runtimes.init_job_runner import JobPendingError, job_running_message, run_init_job
+from gitmesh.host.runtimes.init_job_runner import (
+    JobPendingError,
+    forget_outdated_failures,
+    job_running_message,
+    run_init_job,
+)
 from gitmesh.host.runtimes.installed_units import InstalledUnits
-from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result, forget_failure
+from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result, forget_failure, is_frequent
 from gitmesh.host.runtimes.job_units import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds, restart_times
 from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
@@ -403,6 +408,7 @@ class PodmanRuntime:
                     ):
                         why = f"the init job {job} is waiting for {each}, which is not healthy yet"
                         raise JobPendingError(why, Reason.START_FAILED)
+                forget_outdated_failures(self._root, unit, filled.digest, self._frequent_jobs(filled))
                 run_init_job(self._root, job, unit, filled.digest, self._started_units)
             except ContainerError as failed:
                 self._init_job_errors[unit] = failed
@@ -413,6 +419,10 @@ class PodmanRuntime:
         if (undone := self._init_job_errors[unit]) is not None:
             raise undone
         return False
+
+    def _frequent_jobs(self, filled: FilledAssignment) -> list[str]:
+        names = (name for name, job in filled.jobs.items() if is_frequent(job.spec.schedule))
+        return [job_service_name(self._owner, filled.id, name) for name in names]
 
     def _start_dependency(self, filled: FilledAssignment, container: str) -> bool:
         """Start a container that a job needs, and return whether it is healthy yet."""

@@ -11,6 +11,7 @@ from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import Resolution, resolve
+from gitmesh.core.resolve.routes import uncovered_name_warnings
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_routes import assignment, base, codes, resolved
 from tests.template import bundled_module
@@ -63,6 +64,19 @@ def test_node_without_an_edge_is_refused() -> None:
 def test_edge_with_an_admin_port_is_refused() -> None:
     (refusal,) = with_lego({CADDY: release_files("0.1.0")[CADDY].decode()}).refusals
     assert refusal.answers[0].command == "gitmesh catalogue update caddy"
+
+
+@pytest.mark.parametrize("names", ["a.org,,b.org", "*", "a.*.org"])
+def test_malformed_names_are_refused(names: str) -> None:
+    assert codes(with_lego({}, values=f"{{provider: ovh, extra-names: '{names}'}}"))
+
+
+def test_changed_domain_warns_about_the_old_names() -> None:
+    changed = {"mesh.yaml": base()["mesh.yaml"].replace("domain: example.org", "domain: example.net")}
+    (warning,) = uncovered_name_warnings(with_lego(changed).reader)
+    assert warning.subject == "app@athens.web.name"
+    kept = with_lego(changed, values="{provider: ovh, extra-names: '*.example.org'}")
+    assert not list(uncovered_name_warnings(kept.reader))
 
 
 def test_wildcard_alias_must_be_in_the_certificate() -> None:

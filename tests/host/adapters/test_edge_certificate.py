@@ -126,10 +126,12 @@ def test_malformed_credentials_are_not_printed(lego: Lego, text: str) -> None:
 
 def test_failed_renewal_keeps_the_certificate_and_recovers(lego: Lego) -> None:
     first = lego.obtain("--check-settings")
-    assert lego.obtain("--now") == lego.obtain(**DUE) == first
+    (lego.data / "current.pem").unlink()
+    assert lego.obtain() == lego.obtain(**DUE) == first
     lego.let_pass(13 * 60)
     assert lego.run(LEGO_DNS="unknown", **DUE).status == 1
-    assert lego.run().status == 1 and lego.certificate() == first
+    assert lego.run().status == 1
+    assert lego.obtain("--check-settings") == first  # as at boot
     lego.let_pass(-24 * 60)  # the clock was corrected
     assert lego.obtain(**DUE) != first
 
@@ -162,7 +164,8 @@ def test_caddy_follows_the_certificate(request: pytest.FixtureRequest, lego: Leg
     automatic = served()
     for _ in ("issued", "renewed"):
         before = CaddyEdge().observe(backend)
-        current = lego.obtain("--now", **DUE)
+        current = lego.obtain(**DUE)
+        lego.let_pass(13 * 60)
         assert CaddyEdge().observe(backend) != before
         CaddyEdge().ensure_all(backend, [route])
         bench.adapter.confirm(backend, route, None)
@@ -170,11 +173,18 @@ def test_caddy_follows_the_certificate(request: pytest.FixtureRequest, lego: Leg
 
     loads = bench.server.log.count('"method":"POST"')
     CaddyEdge().ensure_all(backend, [route])
+    (lego.data / "current.pem").unlink()
+    CaddyEdge().ensure_all(backend, [route])
     assert bench.server.log.count('"method":"POST"') == loads > 0
     bench.server.stop()
     bench.server.start()
     wait_until(lambda: served() == current, 60)
     assert "PRIVATE KEY" not in bench.server.log
+
+    assert not CaddyEdge().inventory(backend).remarks
+    (lego.data / "current.pem").write_bytes(self_signed("*.example.org", days=2))
+    CaddyEdge().ensure_all(backend, [route])
+    assert CaddyEdge().inventory(backend).remarks
 
     CaddyEdge().ensure_all(without, [route])
     wait_until(lambda: served() == automatic, 60)
