@@ -49,6 +49,7 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.PULL_FAILED: (_DOCTOR,),
     Reason.FIREWALL_DROPS: (_DOCTOR,),
     Reason.NAMES_UNRESOLVED: (_DOCTOR,),
+    Reason.IPV6_UNAVAILABLE: (_DOCTOR,),
     Reason.TUNNEL_SILENT: (Hint("wg show gitmesh", "{node}"),),
     Reason.ADDRESS_MISSING: (Hint("ip -brief address", "{node}", as_root=False),),
     Reason.AWAITS_JOB: (_LOGS,),

@@ -147,6 +147,13 @@ def is_open(booted: Lab, address: str, port: int) -> bool:
     return booted[LAPTOP].run(*connect, check=False).status == 0
 
 
+def await_git_ssh(booted: Lab, name: str) -> None:
+    """Wait until Gitea's public SSH port responds over IPv6."""
+    booted[name].shell("until podman port example.gitea.gitea 2222; do sleep 1; done")
+    greeting = f"head -n 1 < /dev/tcp/{ipv6_of(booted, name)}/{git_ssh_port(booted[name])}"
+    booted[LAPTOP].shell(f"until timeout 5 bash -c '{greeting}' | grep SSH; do sleep 1; done")
+
+
 def deploy(booted: Lab, edit: str) -> None:
     in_clone(booted, f"{edit} && git commit -qam 'Change a setting' && git push -q && gitmesh sync")
 
@@ -207,7 +214,7 @@ def test_image_was_pinned_without_local_skopeo(booted: Lab) -> None:
 
 def test_container_connects_through_systemd_resolved_and_ufw(booted: Lab) -> None:
     address, _, port = REGISTRY_ADDRESS.partition(":")
-    # The container copied /etc/hosts when it started, so only systemd-resolved knows this name.
+    # The container has its own /etc/hosts, so only systemd-resolved knows this name.
     booted[SERVER].shell(f"echo {address} late.example.org >> /etc/hosts")
     request = f"curl -fsS --retry 3 --retry-all-errors http://late.example.org:{port}/v2/"
     booted[SERVER].shell(f"podman exec example.gitea.gitea {request}")
@@ -250,7 +257,8 @@ def test_second_node_with_podman_5_sees_the_ipv6_client(booted: Lab) -> None:
     second, address = booted[SECOND], ipv6_of(booted, SECOND)
     in_clone(booted, f"gitmesh node add {SECOND} --on admin@{JUMP} --yes")
     in_clone(booted, f"gitmesh add gitea --node {SECOND} --yes")
-    second.shell("systemctl restart systemd-networkd")  # it now starts with forwarding enabled
+    second.shell("ip -6 route flush default && systemctl restart systemd-networkd")
+    await_git_ssh(booted, SECOND)
     inside = "nsenter --net --target=$(podman inspect -f {{.State.Pid}} example.gitea.gitea)"
     connect = f"exec 3< /dev/tcp/{address}/{git_ssh_port(second)} && head -n 1 <&3"
     output = in_clone(booted, f"{connect} && ssh root@{JUMP} '{inside} ss -tn'")
@@ -289,6 +297,7 @@ def test_doctor_adds_the_missing_ufw_rule(booted: Lab) -> None:
 def test_ipv6_survives_a_reboot(booted: Lab) -> None:
     for name in (SERVER, SECOND):
         reboot(booted, booted[name])
+        await_git_ssh(booted, name)
         booted[name].shell("ip -6 route show default proto ra | grep .")
         assert not doctor_problems(booted[name], "IPv6")
     await_site(booted, "-6")
@@ -298,14 +307,26 @@ def test_ipv6_survives_a_reboot(booted: Lab) -> None:
 def test_only_public_ports_are_open_without_a_firewall(booted: Lab, name: str) -> None:
     machine, address = booted[name], ipv6_of(booted, name)
     machine.shell("ufw disable && nft flush ruleset && systemctl start gitmesh.service")
+    await_git_ssh(booted, name)
     (gitea,) = json.loads(machine.shell("podman inspect example.gitea.gitea"))
     network = gitea["NetworkSettings"]
     container = network["Networks"]["example.gitea.public.ipv6"]["GlobalIPv6Address"]
     booted.network.enclosure.run("ip", "route", "replace", container, "via", address)
     machine.run("bash", "-c", f": < /dev/tcp/{container}/3000")
-    assert is_open(booted, address, git_ssh_port(machine))
     assert not is_open(booted, container, 3000)
     assert not is_open(booted, address, network["Ports"]["3000/tcp"][0]["HostPort"])
+
+
+@pytest.mark.parametrize(
+    ("name", "damage"), [(SERVER, "ip6tables -t nat -F"), (SECOND, f"echo 0 > {SETTINGS}/all/forwarding")]
+)
+def test_pull_restores_ipv6(booted: Lab, name: str, damage: str) -> None:
+    machine, port = booted[name], git_ssh_port(booted[name])
+    machine.shell(damage)
+    assert not is_open(booted, ipv6_of(booted, name), port)
+    machine.shell("systemctl start gitmesh.service")
+    await_git_ssh(booted, name)
+    assert is_open(booted, booted.addresses[name], port)
 
 
 def test_leave_disables_forwarding(booted: Lab) -> None:
@@ -318,3 +339,6 @@ def test_site_stays_on_ipv4_if_ipv6_is_disabled(booted: Lab) -> None:
     server.shell(f"echo 1 > {SETTINGS}/all/disable_ipv6 && systemctl restart example.caddy.caddy.service")
     await_site(booted, "-4")
     assert doctor_problems(server, "IPv6")
+    server.shell("systemctl start gitmesh.service")
+    assert "ipv6-unavailable" in in_clone(booted, "git fetch -q; gitmesh status --format json || true")
+    assert site_status(booted, "-4") == 200

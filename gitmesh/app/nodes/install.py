@@ -102,6 +102,15 @@ class Obstacle(Struct, frozen=True):
     fix: str
 
 
+def parse_facts(output: str) -> dict[str, list[str]]:
+    """Return the values of a script's `NAME VALUE` lines, by name."""
+    facts: dict[str, list[str]] = {}
+    for line in output.splitlines():
+        name, _, value = line.partition(" ")
+        facts.setdefault(name, []).append(value.strip())
+    return facts
+
+
 class Survey(Struct, frozen=True):
     """The output lines of the survey script on a machine, grouped by their first word.
 
@@ -117,10 +126,7 @@ class Survey(Struct, frozen=True):
         """Survey `host`, running `extra_script` for additional facts. Raises `CommandError`."""
         step = ShellStep(host, f'{_SURVEY_SCRIPT}{extra_script}\necho "time $(date +%s)"')
         route, output = step.route, step.run()
-        facts: dict[str, list[str]] = {}
-        for line in output.splitlines():
-            name, _, value = line.partition(" ")
-            facts.setdefault(name, []).append(value.strip())
+        facts = parse_facts(output)
         if not facts.get("time", [""])[-1].isdecimal():
             raise CommandError(
                 f"{route.host} did not provide a shell: {output.strip()[:200]}", route.command_line

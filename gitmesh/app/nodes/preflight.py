@@ -49,6 +49,8 @@ PLATFORMS_DOC = "docs/reference/node-settings.md#tested-platforms"
 _TESTED_PLATFORMS = ("debian 12 on x86_64", "debian 13 on x86_64")
 _RESTORE_DOC = "docs/how-to/disaster-recovery.md#restore-the-first-node"
 
+IPV6_SURVEY = f"""{PRINT_PUBLIC_ADDRESS}
+{UFW_IS_ENABLED} || ip6tables -S FORWARD | sed -n 's/^-P FORWARD DROP/ipv6-forwarding dropped/p'"""
 _EXTRA_SURVEY = r"""echo "hostname $(uname -n)"
 for each in $(hostname -I); do echo "address $each"; done
 sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* 0A .*/listens \1/p' /proc/net/tcp /proc/net/tcp6
@@ -140,7 +142,7 @@ def survey_first_node(host: str, name: str) -> Survey:
     more = _EXTRA_SURVEY.format(
         plain_keys=LIST_SSH_KEYS,
         ufw_is_enabled=UFW_IS_ENABLED,
-        print_ipv6=PRINT_PUBLIC_ADDRESS,
+        print_ipv6=IPV6_SURVEY,
         node_file=NODE_FILE,
         undone=UNDO_ARCHIVE,
         timer=f"{UNITS}/{TIMER}",
@@ -368,13 +370,30 @@ def _ipv6_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
     if foreign := sorted(records - {*survey.all("address"), *survey.all("ipv6")}):
         fix = f"change it to {address}" if address and not is_disabled else "delete it"
         yield (
-            f"{name} has an AAAA record for {foreign[0]}, which is not this machine's address: {fix}, "
-            "because browsers and certificate authorities prefer IPv6"
+            f"{name} has an AAAA record for {foreign[0]}, which is not this machine's address: unless "
+            f"a CDN or router forwards it, {fix}, because browsers and certificate authorities prefer IPv6"
         )
     elif records and is_disabled:
         yield f"{name} has an AAAA record: to serve it, set `ipv6: true` in nodes/{first.node}.yaml"
     elif address and not records and not survey.is_node():
-        yield f"public ports will also be open on IPv6: you can add an AAAA record for {name} with {address}"
+        if should_enable_ipv6(survey, first.public, first.domain):
+            yield f"public ports will also be open on IPv6: the AAAA address for {name} is {address}"
+        else:
+            yield f"to open public ports on {address} too, set `ipv6: true` in nodes/{first.node}.yaml later"
+
+
+def should_enable_ipv6(survey: Survey, public: str | None, domain: str | None) -> bool:
+    """Return whether a new node is meant to serve IPv6, given the facts of `IPV6_SURVEY`.
+
+    An AAAA record decides. Without one, a machine in a private network may rely on NAT to stay hidden.
+    """
+    if not survey.one("ipv6"):
+        return False
+    if domain and _resolve_host(f"any-name.{domain}") & set(survey.all("ipv6")):
+        return True
+    addresses = _resolve_host(public) if public else set()
+    is_public = bool(addresses) and not any(map(is_private_address, addresses))
+    return is_public and not survey.one("ipv6-forwarding")
 
 
 def _resolve_host(name: str) -> set[str]:

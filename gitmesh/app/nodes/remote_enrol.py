@@ -15,7 +15,8 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import HERE, Route
-from gitmesh.app.nodes.install import install_if_missing
+from gitmesh.app.nodes.install import Survey, install_if_missing, parse_facts
+from gitmesh.app.nodes.preflight import IPV6_SURVEY, should_enable_ipv6
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
 from gitmesh.app.nodes.ssh import run_as_root, run_showing_errors
 from gitmesh.app.workspace.checkout import Checkout
@@ -26,7 +27,6 @@ from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.remotes import KeyRole
 from gitmesh.host.node.installation import SSH_FILES
-from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
@@ -106,15 +106,17 @@ def _detect_architecture(host: str) -> str:
 
 
 def with_ipv6_setting(checkout: Checkout, file: NodeFile, host: str) -> NodeFile:
-    """Enable IPv6 for a new node if `host` has it, and disable it for a replacement that lacks it."""
+    """Enable IPv6 for a new public node if `host` has it, and disable it for a replacement that lacks it."""
     try:
-        address = public_address_in(ShellStep(host, f"{PRINT_PUBLIC_ADDRESS} || true").run())
+        survey = Survey(Route(host), parse_facts(ShellStep(host, IPV6_SURVEY).run()))
     except CommandError:
         return file  # keep the enrolment
     mesh, node = checkout.mesh, checkout.mesh.nodes[file.name]
+    address = survey.one("ipv6")
     if node.keys is None:
         gate = KeyGate(formats_of(mesh.gitmesh, checkout.record), mesh.gitmesh)
-        if address and node.ipv6 is None and gate.allows(KeyScope.NODE, "ipv6"):
+        is_possible = node.ipv6 is None and gate.allows(KeyScope.NODE, "ipv6") and not mesh.behind_proxy
+        if is_possible and should_enable_ipv6(survey, node.public, mesh.domain):
             warn(f"note: the public ports of {node.name} will also be open on IPv6, at {address}")
             return file.put({"ipv6": True})
     elif node.ipv6 and address:

@@ -113,7 +113,7 @@ class Site(Struct, frozen=True):
             families = {each[0] for each in socket.getaddrinfo(self.name, 443)}
             if families == {socket.AF_INET6} and not self.edge_url:
                 setting = f"`ipv6: true` in nodes/{node_of(self.edge)}.yaml"
-                return f"; the name has no A record, and its AAAA record needs {setting}"
+                return f"; the name has no A record, and IPv6 must work here and on the node ({setting})"
         return ""
 
     def _unreached(self, reason: str) -> SiteProbe:

@@ -54,6 +54,7 @@ class Reason(StrEnum):
     ASSIGNMENT_PAUSED = "assignment-paused"
     FIREWALL_DROPS = "firewall-drops"
     NAMES_UNRESOLVED = "names-unresolved"
+    IPV6_UNAVAILABLE = "ipv6-unavailable"
     TUNNEL_SILENT = "tunnel-silent"
     ADDRESS_MISSING = "address-missing"
     TRANSFER_FAILED = "transfer-failed"
@@ -107,6 +108,7 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.NODE_PAUSED: (0, Severity.PAUSED),
     Reason.ASSIGNMENT_PAUSED: (0, Severity.PAUSED),
     Reason.NAMES_UNRESOLVED: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.IPV6_UNAVAILABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.ADDRESS_MISSING: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.TUNNEL_SILENT: (180, Severity.FAILED),  # a new peer must pull and then connect
     Reason.TRANSFER_FAILED: (90, Severity.FAILED),  # a new provider may need a pull or two

@@ -24,12 +24,13 @@ from gitmesh.host.doctor.examine import (
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, program_in, unit_texts
 from gitmesh.host.node.firewall import allow_dns_command, blocking_rules
-from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in, routable_addresses
+from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in
 from gitmesh.host.node.isolation import is_local_address
 from gitmesh.host.pull.manual_pull import last_manual_pull
 from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6
+from gitmesh.host.runtimes.nat_rules import receives_ipv6
 
 QUADLET_GENERATORS = tuple(
     Path(folder) / "systemd/system-generators/podman-system-generator"
@@ -241,9 +242,9 @@ def check_ipv6(context: DoctorContext) -> Iterator[Finding]:
     for each in podman_state.list_containers(declaration.mesh) if shutil.which("podman") else ():
         assignment = declaration.assignments.get(each.assignment)
         spec = assignment.containers.get(each.container) if assignment else None
-        if spec and spec.needs_ipv6 and each.runs and not routable_addresses(each.pid):
+        if spec and spec.needs_ipv6 and each.runs and not receives_ipv6(each.pid):
             message = f"{each.name} serves only IPv4; for the cause, see `journalctl -u {each.name}`"
-            yield problem_finding("IPv6", message, f"sudo systemctl restart {each.name}.service")
+            yield problem_finding("IPv6", message, "sudo gitmesh pull")
 
 
 def check_name_server(context: DoctorContext) -> Iterator[Finding]:

@@ -8,10 +8,11 @@ from pathlib import Path
 
 CONNECT_SCRIPT = "usr/local/libexec/gitmesh-connect-ipv6"
 """The script that gives a container IPv6. It exists only while the node publishes a port on IPv6."""
+SETTINGS = "/proc/sys/net/ipv6/conf"
 PRINT_PUBLIC_ADDRESS = (
     "ip -6 route show default | grep -q ^default && "
     "! { grep -qs ^ENABLED=yes /etc/ufw/ufw.conf && grep -qs ^IPV6=no /etc/default/ufw; } && "
-    "ip -6 address show to 2000::/3 | grep -v 'temporary\\|deprecated' | "
+    "ip -6 address show to 2000::/3 | grep -v 'temporary\\|deprecated\\|dadfailed' | "
     r"sed -n 's,.*inet6 \([^/ ]*\).*,ipv6 \1,p'"
 )
 """A shell command that prints `ipv6 ADDRESS` for each address that suits an AAAA record.
@@ -34,3 +35,10 @@ def routable_addresses(process: int | str = "self") -> dict[IPv6Address, str]:
             if scope == "00":
                 found[IPv6Address(int(address, 16))] = interface
     return found
+
+
+def forwards(interface: str) -> bool:
+    """Return the forwarding setting of an interface, `all` or `default`."""
+    with suppress(OSError):
+        return Path(SETTINGS, interface, "forwarding").read_text().strip() != "0"
+    return False

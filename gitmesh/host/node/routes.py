@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Network
 
 ROUTES = "/proc/net/route"
+LOCAL_BRIDGES = ("podman", "cni", "docker", "br-", "virbr", "lxcbr", "lxdbr", "incusbr")
+"""Name prefixes of the bridges that lead to this machine's containers and virtual machines."""
 _ROUTE = re.compile(r"^(\S+)\s([0-9A-F]{8})(?:\s\S+){5}\s([0-9A-F]{8})\s", re.MULTILINE)
 
 

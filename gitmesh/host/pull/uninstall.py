@@ -36,7 +36,7 @@ from gitmesh.host.runtimes.dual_stack import release_forwarding
 from gitmesh.host.runtimes.images import remove_all_images
 from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
 from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
-from gitmesh.host.runtimes.port_guard import install_guard, is_guest_bridge
+from gitmesh.host.runtimes.port_guard import install_guard
 from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
@@ -204,7 +204,7 @@ def uninstall(
         for path in filter(root.exists, map(init_job_rerun.restart_count_file, started)):
             root.remove(path)
         if not kept_in:
-            release_forwarding(root, is_guest_bridge)
+            release_forwarding(root)
             install_guard(root, {})
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)

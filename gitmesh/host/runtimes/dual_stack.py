@@ -6,20 +6,21 @@ docs/development/decisions/0041-ipv6.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from hashlib import sha256
 from ipaddress import IPv6Network
+from pathlib import Path
 
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.ipv6 import routable_addresses
-from gitmesh.host.node.programs import run
+from gitmesh.host.node.ipv6 import SETTINGS, forwards, routable_addresses
+from gitmesh.host.node.programs import ContainerError, run
+from gitmesh.host.node.routes import LOCAL_BRIDGES, ROUTES, default_interfaces
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 
 POOL = IPv6Network("fd67:6d73::/32")
 OWNS_FORWARDING = "run/gitmesh-ipv6-forwarding"
 """A marker that gitmesh enabled IPv6 forwarding, which means that the machine is not meant to be a router."""
-_SETTINGS = "/proc/sys/net/ipv6/conf"
 
 GUARD_CHAINS = f"""\
   chain ipv6_forward {{
@@ -29,7 +30,10 @@ GUARD_CHAINS = f"""\
     ct status dnat accept
     ip6 daddr {POOL} drop
     # With br_netfilter, this hook also sees frames that are only bridged, such as those of virtual machines.
-    meta iifkind "bridge" meta oifkind "bridge" accept
+    $(ip -br link show type bridge | awk '{{ printf "iifname \\"%s\\" oifname \\"%s\\" accept;", $1, $1 }}')
+    # A VPN authenticates its peers, and may have found forwarding already enabled.
+    meta iifkind "tun" accept
+    meta iifkind "wireguard" accept
     $(test ! -e /{OWNS_FORWARDING} || echo jump private)
   }}
   chain ipv6_loopback {{
@@ -47,11 +51,11 @@ def connect_script(podman: str) -> str:
 #!/bin/sh
 # Written by gitmesh. Connects the running container $2 to the IPv6 network $1.
 set -e
-if ! grep -qsx 0 {_SETTINGS}/default/disable_ipv6; then
+if ! grep -qsx 0 {SETTINGS}/default/disable_ipv6; then
   echo "IPv6 is disabled on this machine, so $2 serves only IPv4" >&2
   exit 1
 fi
-cd {_SETTINGS}
+cd {SETTINGS}
 exec 8<"$0"
 flock 8
 grep -qx 1 all/forwarding || touch /{OWNS_FORWARDING}
@@ -79,14 +83,18 @@ def any_needs_ipv6(specs: Iterable[AssignmentSpec]) -> bool:
     return any(container.needs_ipv6 for spec in specs for container in spec.containers.values())
 
 
-def release_forwarding(root: RootDir, is_guest_bridge: Callable[[str], bool]) -> None:
-    """Disable the forwarding that gitmesh enabled, unless containers still use it. Raises OSError."""
+def release_forwarding(root: RootDir) -> None:
+    """Disable the forwarding that gitmesh enabled, unless it is still in use. Raises `ContainerError`."""
     if not root.exists(OWNS_FORWARDING):
         return
     addresses = routable_addresses()
     if any(each in POOL for each in addresses):
         return
-    # Docker or libvirt would have enabled forwarding for such a bridge, had it been off.
-    if not any(map(is_guest_bridge, addresses.values())):
-        run("sh", "-c", f"echo 0 >{_SETTINGS}/all/forwarding")
+    # Docker or libvirt would have enabled forwarding for their guests, had it been off.
+    uplinks = default_interfaces(Path(ROUTES).read_text(errors="replace"))
+    has_guests = any(each.startswith(LOCAL_BRIDGES) and each not in uplinks for each in addresses.values())
+    # The script reset `default`, so another program has enabled forwarding since.
+    is_wanted = has_guests or forwards("default")
+    if not is_wanted and run("sh", "-c", f"echo 0 >{SETTINGS}/all/forwarding").returncode and forwards("all"):
+        raise ContainerError("cannot disable IPv6 forwarding")
     root.remove(OWNS_FORWARDING)

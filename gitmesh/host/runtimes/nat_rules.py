@@ -16,12 +16,14 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.host.node.ipv6 import forwards, routable_addresses
 from gitmesh.host.node.programs import ContainerError, run
 
 _LISTINGS = (
     ("iptables", "--wait", "-t", "nat", "--list-rules"),
     ("nft", "list", "table", "inet", "netavark"),
 )
+_IPV6_LISTINGS = (("ip6tables", "--wait", "-t", "nat", "--list-rules"), _LISTINGS[1])
 _DRIVER = Path("/run/containers/networks/firewall/firewall-driver")
 """The file in which netavark records its firewall driver, if it supports several."""
 _MASQUERADED = re.compile(r"(?:-A POSTROUTING -s|ip saddr) ([\d./]+) (?:.*-j (?:NETAVARK|CNI)-|jump nv_)")
@@ -51,10 +53,27 @@ def clients_without_rules(clients: Collection[NatClient]) -> set[NatClient]:
         if lacking:
             with suppress(ContainerError):  # the tool is not installed
                 lacking = missing_from_listing(run(*command, limit=20).stdout, lacking)
+    return set() if lacking and _has_other_driver() else lacking
+
+
+def _has_other_driver() -> bool:
     with suppress(OSError):
-        if lacking and _DRIVER.read_text().strip() not in ("iptables", "nftables"):
-            return set()
-    return lacking
+        return _DRIVER.read_text().strip() not in ("iptables", "nftables")
+    return False
+
+
+def receives_ipv6(pid: int) -> bool:
+    """Return whether IPv6 connections are forwarded to the container of process `pid`."""
+    subnets = {each.packed[:8] for each in routable_addresses()}
+    addresses = [each for each in routable_addresses(pid) if each.packed[:8] in subnets]
+    if not addresses or not forwards("all"):
+        return False
+    for command in _IPV6_LISTINGS:
+        with suppress(ContainerError):  # the tool is not installed
+            listing = run(*command, limit=20).stdout
+            if any(f"[{each}]:" in listing for each in addresses):
+                return True
+    return _has_other_driver()
 
 
 def missing_from_listing(listing: str, clients: Collection[NatClient]) -> set[NatClient]:

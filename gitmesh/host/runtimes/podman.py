@@ -34,7 +34,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.installation import known_origin
-from gitmesh.host.node.ipv6 import routable_addresses
+from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.markers import expectations
 from gitmesh.host.node.port_probe import Address, PortProbe, Reply, probe_ports
 from gitmesh.host.node.programs import (
@@ -74,7 +74,7 @@ from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result, forget_failure, is_frequent
 from gitmesh.host.runtimes.job_units import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds, restart_times
-from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
+from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, receives_ipv6
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
 from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeTarget
 from gitmesh.host.runtimes.port_forwarding import (
@@ -125,6 +125,7 @@ class PodmanRuntime:
         self._missing_nat: Collection[NatClient] | None = None
         self._clashing: Collection[str] | None = None
         self._public = self._bridged = self._reconnected = False
+        self._ipv6_pids: tuple[int, ...] = ()
         self._state_lock = Lock()
         self._booting = not root.exists(APPLIED_SINCE_BOOT)
         self._probed: list[ProbeTarget] = []
@@ -472,15 +473,28 @@ class PodmanRuntime:
             self._clear_cache()
 
     def reconnect(self, filled: FilledAssignment, container: str) -> str:
-        """Restore the container's NAT rules or DNS. Return the name of the restored part, or "".
+        """Restore the container's NAT rules, DNS or IPv6. Return the name of the restored part, or ""."""
+        instance = self._find_running(filled.id, container)
+        if instance is None:
+            return ""
+        if not filled.containers[container].spec.needs_ipv6 or receives_ipv6(instance.pid):
+            return self._reload_networks(filled, instance)
+        # Disconnect first: if the machine has lost IPv6, a reload would fail for both networks.
+        network = self._owner.ipv6_network(filled.id)
+        run("podman", "network", "disconnect", network, instance.id)
+        restored = self._reload_networks(filled, instance)
+        run("systemctl", "start", f"{network}-network.service")
+        with suppress(ContainerError):  # `obstacles` reports the result
+            run(f"/{CONNECT_SCRIPT}", network, instance.name)
+        return restored or ("the IPv6 network" if receives_ipv6(instance.pid) else "")
+
+    def _reload_networks(self, filled: FilledAssignment, instance: PodmanContainer) -> str:
+        """Restore the container's NAT rules or DNS, if lost. Return the name of the restored part, or "".
 
         All networks are reloaded, because containers without published ports lose outbound access too. A
         reload restarts the DNS server and drops connections, so it is not repeated for a container that it
         did not fix.
         """
-        instance = self._find_running(filled.id, container)
-        if instance is None:
-            return ""
         failure_file = f"{_RECONNECT_FAILED}/{instance.id}"
         lost = self._missing_network_part(filled, instance)
         if not lost and self._root.exists(failure_file):
@@ -633,16 +647,12 @@ class PodmanRuntime:
             self._units.catch_up(job_service_name(self._owner, filled.id, name), job.spec.schedule)
 
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
-        """Yield notes on manual unit changes, missing IPv6, and image health checks that podman skips."""
+        """Yield notes on manual unit changes and on image health checks that podman does not run."""
         yield from self._units.manual_change_notes(filled.id)
         for name, container in filled.containers.items():
-            instance = self._find_running(filled.id, name)
-            if instance is None:
-                continue
-            if container.spec.needs_ipv6 and not routable_addresses(instance.pid):
-                yield f"{name} serves only IPv4, although the node has `ipv6: true`; run `gitmesh doctor`"
+            instance = self._find_running(filled.id, name) if container.spec.health == "image" else None
             if (
-                container.spec.health == "image"
+                instance is not None
                 and not self._container_details().get(instance.id, ContainerDetails()).has_check
             ):
                 yield (
@@ -651,7 +661,7 @@ class PodmanRuntime:
                 )
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
-        """Yield DNS failures, second writers, and firewalls that block public ports or outbound traffic.
+        """Yield DNS and IPv6 failures, second writers, and firewalls that block public or outbound traffic.
 
         Consumers report other blocked ports.
         """
@@ -669,7 +679,19 @@ class PodmanRuntime:
         public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
         self._public, self._bridged = bool(public), bool(bridged)
         yield from firewall_drops(node, public) if bridged else ()
+        yield from self._ipv6_failures(running)
         yield from second_writers(running, self._declaration.root, self._installed_unit)
+
+    def _ipv6_failures(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
+        assignments = {}
+        for filled in running:
+            for name, container in filled.containers.items():
+                if container.spec.needs_ipv6 and (instance := self._find_running(filled.id, name)):
+                    assignments[instance.pid] = filled.id
+        self._ipv6_pids = tuple(assignments)
+        if failed := sorted({id_ for pid, id_ in assignments.items() if not receives_ipv6(pid)}):
+            message = f"serves {', '.join(failed)} only over IPv4"
+            yield Condition(self._declaration.node, Reason.IPV6_UNAVAILABLE, message)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """Return the last output lines of a job from the journal."""
@@ -688,6 +710,7 @@ class PodmanRuntime:
             lookups=tuple(self._dns_lookups().values()),
             public=self._public,
             bridged=self._bridged,
+            ipv6_pids=self._ipv6_pids,
             job_images=tuple(sorted(self._job_images)),
             translated=tuple(
                 clients[id_] for id_ in clients if not self._root.exists(f"{_RECONNECT_FAILED}/{id_}")

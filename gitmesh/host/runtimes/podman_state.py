@@ -19,7 +19,7 @@ from gitmesh.host.node.firewall import blocking_rules
 from gitmesh.host.node.port_probe import PortProbe, ports_unchanged
 from gitmesh.host.node.programs import podman, run, systemctl
 from gitmesh.host.runtimes.dns import Lookup, failed_lookups
-from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, lacks_guard_rules
+from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, lacks_guard_rules, receives_ipv6
 
 if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json
@@ -97,6 +97,8 @@ class PodmanSnapshot(Struct, frozen=True):
     """The containers whose NAT rules were present."""
     job_images: tuple[str, ...] = ()
     """The images used only by jobs, which no container protects from pruning."""
+    ipv6_pids: tuple[int, ...] = ()
+    """The containers that must receive IPv6 connections."""
 
     def still(self) -> bool:
         """Return whether containers, units, network and health are unchanged. Raises `ContainerError`."""
@@ -106,6 +108,7 @@ class PodmanSnapshot(Struct, frozen=True):
             not ports_unchanged(self.published)
             or failed_lookups(self.lookups)
             or clients_without_rules(self.translated)
+            or not all(map(receives_ipv6, self.ipv6_pids))
             or lacks_guard_rules()
             or (self.job_images and run("podman", "image", "inspect", *self.job_images).returncode)
             or (self.bridged and any(self.public or each.blocks_outbound for each in blocking_rules()))

@@ -22,7 +22,7 @@ from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.programs import ContainerError, has_systemd, run, systemctl
-from gitmesh.host.node.routes import ROUTES, default_interfaces
+from gitmesh.host.node.routes import LOCAL_BRIDGES, ROUTES, default_interfaces
 from gitmesh.host.node.wireguard import INTERFACE
 from gitmesh.host.runtimes import dual_stack
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
@@ -31,8 +31,6 @@ from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
 _RULES = "run/gitmesh-guard.nft"
 _LOADED = "run/gitmesh/guard"
 """A copy of the script that a pull last ran successfully."""
-_LOCAL_BRIDGES = ("podman", "cni", "docker", "br-", "virbr", "lxcbr", "lxdbr", "incusbr")
-"""Name prefixes of the bridges that lead to this machine's containers and virtual machines."""
 _SCRIPT = """\
 #!/bin/sh
 # Written by gitmesh. Closes private ports outside WireGuard, and the ports behind protected routes.
@@ -125,19 +123,13 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: s
     return {GUARD_SCRIPT: script, **connect, **drop_ins}
 
 
-def is_guest_bridge(interface: str) -> bool:
-    """Return whether `interface` leads to this machine's containers or virtual machines."""
-    uplinks = default_interfaces(Path(ROUTES).read_text(errors="replace"))
-    return interface.startswith(_LOCAL_BRIDGES) and interface not in uplinks
-
-
 def _private_rules() -> Iterator[str]:
     """Yield the rules that drop a packet unless it comes from the tunnel or from a local container."""
     for uplink in default_interfaces(Path(ROUTES).read_text(errors="replace")):
-        if uplink.startswith(_LOCAL_BRIDGES):  # such as br-lan, which is not one of Docker's
+        if uplink.startswith(LOCAL_BRIDGES):  # such as br-lan, which is not one of Docker's
             yield f'iifname "{uplink}" drop'
     yield f'iifname "{INTERFACE}" return'
-    yield from (f'iifname "{each}*" return' for each in _LOCAL_BRIDGES)
+    yield from (f'iifname "{each}*" return' for each in LOCAL_BRIDGES)
     yield "drop"
 
 

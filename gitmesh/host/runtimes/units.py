@@ -70,6 +70,9 @@ class MeshOwner(Struct, frozen=True):
         """Return the name of an assignment's unit, container or volume, or without `parts` its network."""
         return ".".join((self.name, module_of(assignment), *parts))
 
+    def ipv6_network(self, assignment: str) -> str:
+        return self.unit(assignment, "public", "ipv6")
+
     def service(self, assignment: str, unit: str) -> str:
         """Return the name of the service that runs the container or job `unit`."""
         return f"{self.unit(assignment, unit)}.service"
@@ -224,19 +227,21 @@ def _resource_unit(owner: MeshOwner, assignment: str, kind: UnitKind, name: str)
 
 def _ipv6_network_unit(owner: MeshOwner, assignment: str) -> Unit:
     """Return the unit of the IPv6 network. It has no DNS, because peers may listen only on IPv4."""
-    unit = _resource_unit(owner, assignment, UnitKind.NETWORK, owner.unit(assignment, "public", "ipv6"))
+    unit = _resource_unit(owner, assignment, UnitKind.NETWORK, owner.ipv6_network(assignment))
     options = (*owner.labels(assignment), ("subnet", str(subnet_of(unit.name))), ("disable-dns", "true"))
     return replace(unit, podman_options=PodmanOptions(options, "", ()))
 
 
 def _joining_after_start(container: Unit, network: Unit) -> Unit:
     """Return `container` with the lines that connect it to the IPv6 `network`, or else leave it on IPv4."""
+    # systemd ignores this command's failure, but would stop the container if the start timed out.
+    connect = f"-/usr/bin/timeout 45 /{CONNECT_SCRIPT} {network.name} {container.name}"
     return replace(
         container,
         unit=(*container.unit, *wants_lines(network.service_name)),
         service=(
             *container.service,
-            ("ExecStartPost", f"-/{CONNECT_SCRIPT} {network.name} {container.name}"),
+            ("ExecStartPost", connect),
         ),
     )
 

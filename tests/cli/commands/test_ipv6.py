@@ -45,7 +45,7 @@ def mesh_with(laptop: Laptop, release: str, node_lines: str) -> Checkout:
 def test_enrolment_follows_the_machine(
     laptop: Laptop, release: str, lines: str, has_ipv6: bool, setting: bool | None
 ) -> None:
-    checkout = mesh_with(laptop, release, lines)
+    checkout = mesh_with(laptop, release, f"public: 203.0.113.7\n{lines}")
     (laptop.ssh / "says").write_text(f"Welcome\nipv6 {ADDRESS}\n" if has_ipv6 else "Welcome\n")
     file = with_ipv6_setting(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
     assert file.check(checkout).mesh.nodes["delphi"].ipv6 is setting
@@ -73,3 +73,15 @@ def test_start_compares_aaaa_records(
     done = laptop.start("--dry-run", ipv6=address)
     assert done.exit_code == 0, done.output
     assert set(re.findall(r"2001:db8::\d", done.output)) == mentioned
+
+
+@pytest.mark.parametrize(
+    ("public", "facts"), [("192.168.1.7", ""), ("203.0.113.7", "ipv6-forwarding dropped")]
+)
+def test_hidden_machine_needs_an_aaaa_record(laptop: Laptop, public: str, facts: str) -> None:
+    checkout = mesh_with(laptop, V0_4, f"public: {public}\n")
+    (laptop.ssh / "says").write_text(f"ipv6 {ADDRESS}\n{facts}\n")
+    file = NodeFile("delphi", checkout.files[NODE])
+    assert with_ipv6_setting(checkout, file, HOST) == file
+    laptop.names.add(ADDRESS)
+    assert with_ipv6_setting(checkout, file, HOST).check(checkout).mesh.nodes["delphi"].ipv6

@@ -23,11 +23,12 @@ NETWORK = f"""
 mkdir -p /run/upper/libexec /run/work
 mount -t overlay overlay -o lowerdir=/usr/local,upperdir=/run/upper,workdir=/run/work /usr/local
 echo 0 > {SETTINGS}/default/accept_dad
-# Each namespace is named after the node's interface that leads to it.
+# Each namespace is named after the node's bridge that leads to it.
 attach() {{
   ip netns add $1
   ip netns exec $1 sh -c 'echo 0 > {SETTINGS}/default/accept_dad'
-  ip link add $1 type veth peer name cable netns $1
+  ip link add $1 type bridge
+  ip link add to-$1 up master $1 type veth peer name cable netns $1
   ip address add ${{2}}1/64 dev $1
   ip link set $1 up
   ip -n $1 address add ${{2}}2/64 dev cable
@@ -53,8 +54,8 @@ CONNECT = f"/{CONNECT_SCRIPT} network container"
 RELEASE = f"""{sys.executable} -c '
 from pathlib import Path
 from gitmesh.fsops import RootDir
-from gitmesh.host.runtimes import dual_stack, port_guard
-dual_stack.release_forwarding(RootDir(Path("/")), port_guard.is_guest_bridge)'
+from gitmesh.host.runtimes import dual_stack
+dual_stack.release_forwarding(RootDir(Path("/")))'
 cat {SETTINGS}/all/forwarding"""
 PUBLISHED, OUTBOUND = ("eth0", f"{UPLINK}1/443"), ("podman1", f"{UPLINK}2/80")
 DIRECT, ROUTED = ("eth0", f"{PODMAN}2/80"), ("eth0", f"{LAN}2/80")
@@ -111,6 +112,8 @@ def test_localhost_is_refused_instead_of_hanging(node: Enclosure) -> None:
 def test_forwarding_ends_with_the_last_container(node: Enclosure) -> None:
     assert shell(node, f"{CONNECT}; {RELEASE}") == "1"
     assert shell(node, f"ip link del podman1; {RELEASE}; {HAS_ROUTE}") == "0"
+    assert shell(node, f"{CONNECT}; echo 1 > {SETTINGS}/all/forwarding; {RELEASE}") == "1"
+    shell(node, f"echo 0 > {SETTINGS}/all/forwarding")
     docker = "ip link add docker0 type bridge; ip address add fd00:3::1/64 dev docker0"
     assert shell(node, f"{CONNECT}; {docker}; {RELEASE}") == "1"
 

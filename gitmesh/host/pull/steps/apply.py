@@ -25,7 +25,7 @@ from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
-from gitmesh.host.runtimes.port_guard import guard_files, install_guard, is_guest_bridge
+from gitmesh.host.runtimes.port_guard import guard_files, install_guard
 from gitmesh.host.runtimes.units import MeshOwner
 from gitmesh.trust.documents import ApplyFailure
 
@@ -108,7 +108,7 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
             if (earlier := node.applied_declaration(id_)) and id_ in earlier.assignments:
                 specs[id_] = earlier.assignments[id_]
         if not any_needs_ipv6(specs.values()):
-            release_forwarding(node.root, is_guest_bridge)
+            release_forwarding(node.root)
         install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs, tunnel))
     except (ContainerError, OSError) as error:
         return [ApplyFailure("nftables", f"cannot close the private ports: {error}")]
