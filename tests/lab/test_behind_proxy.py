@@ -18,7 +18,7 @@ from tests.lab.debian import install_packages
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
 from tests.lab.registry import push_image
-from tests.lab.test_cloud_image import in_clone
+from tests.lab.test_cloud_image import in_clone, reboot
 from tests.lab.test_quick_start import LAPTOP, SERVER, SITE, START, boot_machines, password_in, run_on_laptop
 from tests.real import PROJECT
 
@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.system, pytest.mark.real]
 PUBLIC, PORT, ALLOWED = f"{WORLD}.7", 8081, "192.0.2.99"
 FORGED = f"-H Host:{SITE} -H X-Forwarded-For:{ALLOWED}"
 CURL = "curl -s -m 30 -o /dev/null -w '%{http_code}%{redirect_url}'"
+AWAIT_SITE = f"curl -fsS --retry 30 --retry-delay 5 --retry-all-errors https://{SITE}/api/healthz"
 NO_CONNECTION = "000"
 
 _LIVE = "/etc/letsencrypt/live/example.org"
@@ -44,6 +45,9 @@ tar -c ca.pem privkey.pem fullchain.pem | ssh root@{PUBLIC} 'mkdir -p {_LIVE} &&
 _SERVER = f"""\
 set -e
 echo {PUBLIC} sso.example.org >> /etc/hosts
+# Containers use only DNS, where systemd-resolved serves /etc/hosts.
+systemctl start dbus systemd-resolved
+ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
 mkdir -p /etc/containers/containers.conf.d
 cat > /etc/containers/containers.conf.d/authority.conf <<END
 [containers]
@@ -69,7 +73,7 @@ ufw --force enable
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
-        install_packages(made[SERVER], "nginx", "ufw")
+        install_packages(made[SERVER], "nginx", "ufw", "systemd-resolved")
         made[LAPTOP].shell(_CERTIFICATE)
         made[SERVER].shell(_SERVER)
         yield made
@@ -122,12 +126,16 @@ def test_redirects_and_allow_lists_see_the_client(booted: Lab) -> None:
     assert visit_in_container(booted, f"{FORGED} -k https://{PUBLIC}") == "403"
 
 
-def test_only_the_proxy_reaches_caddy(booted: Lab) -> None:
+def check_only_the_proxy_reaches_caddy(booted: Lab) -> None:
     template = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
     caddy = booted[SERVER].shell(f"podman inspect -f '{template}' example.caddy.caddy").strip()
     booted[SERVER].shell(f"bash -c ': < /dev/tcp/{caddy}/2080'")
     assert visit_in_container(booted, f"{FORGED} http://{caddy}:2080") == NO_CONNECTION
     assert visit(booted, f"{FORGED} http://{PUBLIC}:{PORT}") == NO_CONNECTION
+
+
+def test_only_the_proxy_reaches_caddy(booted: Lab) -> None:
+    check_only_the_proxy_reaches_caddy(booted)
 
 
 def test_forward_authentication_and_oidc(booted: Lab) -> None:
@@ -160,17 +168,24 @@ def test_proxy_on_another_machine(booted: Lab) -> None:
 
 def test_removing_the_setting_too_early_keeps_sites_and_guard(booted: Lab) -> None:
     assert deploy(booted, f"{set_proxy('')} && sed -i '/http: {PORT}/d' assignments/{SERVER}/caddy.yaml") != 0
+    status = json.loads(in_clone(booted, "gitmesh status --format json 2> /dev/null || true"))
+    assert "rolled-back" in [each["reason"] for each in status["causes"]]
     assert visit(booted, f"https://{SITE}/api/healthz") == "200"
     assert visit_in_container(booted, f"{FORGED} http://{PUBLIC}:{PORT}") == NO_CONNECTION
 
 
 def test_caddy_takes_over_from_nginx_and_back(booted: Lab) -> None:
     booted[SERVER].shell("systemctl stop nginx")
-    booted[SERVER].shell("gitmesh pull --retry", check=False)  # certificates may still be pending
-    health = f"curl -fsS --retry 30 --retry-delay 5 --retry-all-errors https://{SITE}/api/healthz"
-    in_clone(booted, health)
+    booted[SERVER].run("gitmesh", "pull", "--retry", check=False, within=600)
+    in_clone(booted, AWAIT_SITE)
     assert (
         deploy(booted, f"{set_proxy('127.0.0.1')} && gitmesh assign caddy {SERVER} --place http={PORT}") == 0
     )
     booted[SERVER].shell("systemctl start nginx")
-    in_clone(booted, health)
+    in_clone(booted, AWAIT_SITE)
+
+
+def test_reboot_restores_the_site_and_the_guard(booted: Lab) -> None:
+    reboot(booted, booted[SERVER])
+    in_clone(booted, AWAIT_SITE)
+    check_only_the_proxy_reaches_caddy(booted)

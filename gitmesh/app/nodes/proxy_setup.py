@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from gitmesh.core.model.behind_proxy import is_on_loopback, proxy_port, proxy_ranges
+from ipaddress import ip_network
+
+from gitmesh.core.model.behind_proxy import proxy_port
 from gitmesh.core.model.mesh import Mesh
 
 GUIDE = "docs/how-to/tls.md#behind-nginx-or-a-tunnel"
+_SERVER_ADDRESS = "SERVER_ADDRESS"
+"""Only the operator knows a remote proxy's path. The public address could send HTTP across the internet."""
 _NGINX = """\
 server {{
     listen 80;
@@ -37,21 +41,26 @@ server {{
 
 def edge_url(mesh: Mesh) -> str | None:
     """Return the URL to which the proxy forwards, or None if the mesh has no edge behind a proxy."""
-    for assignment in mesh.assignments.values():
-        if ranges := proxy_ranges(mesh, assignment):
-            node = mesh.nodes[assignment.node]
-            host = "127.0.0.1" if is_on_loopback(ranges[:1]) else node.public or node.address
-            bracketed = f"[{host}]" if ":" in host else host
-            return f"http://{bracketed}:{proxy_port(mesh)}"
-    return None
+    port = proxy_port(mesh)
+    is_local = any(ip_network(each).is_loopback for each in mesh.behind_proxy)
+    return None if port is None else f"http://{'127.0.0.1' if is_local else _SERVER_ADDRESS}:{port}"
 
 
 def proxy_instructions(name: str, url: str) -> str:
     """Return the steps that make a proxy forward `name`, which may be a wildcard, to `url`."""
-    server = _NGINX.format(name=name, domain=name.removeprefix("*."), url=url)
-    return (
-        f"Your proxy must serve {name} over HTTPS and forward it to {url}.\n"
-        "For nginx, add this to /etc/nginx/conf.d/gitmesh.conf with your certificate's paths, and reload:\n"
-        f"\n{server}\n\n"
-        f"For tunnels and other proxies, see {GUIDE}."
-    )
+    domain = name.removeprefix("*.")
+    lines = [f"Your proxy must serve {name} over HTTPS and forward it to {url}."]
+    if _SERVER_ADDRESS in url:
+        lines.append(f"{_SERVER_ADDRESS} is Caddy's node in the proxy's network; in Docker, use the gateway.")
+    certificate = f"Get a certificate: certbot certonly --nginx -d {name}"
+    if name != domain:
+        certificate = "Get a wildcard certificate, or skip these steps: `gitmesh add` prints them per site."
+    lines += [
+        "If you use nginx and have not set this up yet:",
+        f"1. {certificate}",
+        "2. Add the block below to /etc/nginx/conf.d/gitmesh.conf, and check the certificate's paths.",
+        "3. Run: nginx -t && systemctl reload nginx",
+        f"\n{_NGINX.format(name=name, domain=domain, url=url)}\n",
+        f"For tunnels and other proxies, see {GUIDE}.",
+    ]
+    return "\n".join(lines)

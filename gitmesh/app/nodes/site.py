@@ -16,12 +16,11 @@ from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.dns_challenge import rebind_hint
 from gitmesh.app.nodes.proxy_setup import edge_url
 from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
-from gitmesh.core.model.behind_proxy import EDGE_SEAT
+from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
-from gitmesh.host.adapters.edge_proxy import PROBE_HEADER
 from gitmesh.trust.secret import Secret
 
 ADMIN = "admin"
@@ -103,6 +102,8 @@ class Site(Struct, frozen=True):
         code = response.status
         if self.edge_url and PROBE_HEADER not in response.headers:
             return self._unreached(f"{self.url} responds with HTTP {code}, but not from the service")
+        if (reason := response.headers.get(PROBE_HEADER, PROBE_OK)) != PROBE_OK:
+            return SiteProbe(f"{self.url} reaches Caddy, which responds: {reason}")
         return SiteProbe(
             f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unresolved
         )
@@ -129,7 +130,9 @@ class Site(Struct, frozen=True):
             socket.create_connection((host, 443), _TIMEOUT_SECONDS) as plain,
             context.wrap_socket(plain, server_hostname=self.name) as connection.sock,
         ):
-            connection.request("GET", f"{self.path}/", headers={"Connection": "close", PROBE_HEADER: "1"})
+            connection.request(
+                "GET", f"{self.path}/", headers={"Connection": "close", PROBE_HEADER: PROBE_OK}
+            )
             with connection.getresponse() as response:
                 return response
 

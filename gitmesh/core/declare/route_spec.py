@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import to_builtins
 
 from gitmesh.core.definition.reads import tree_references
-from gitmesh.core.model.behind_proxy import BEHIND_PROXY, CONTAINER_PORT, HTTP, proxy_ranges
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, CONTAINER_PORT, HTTP, is_on_loopback, proxy_ranges
 from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole, TextWithHoles
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.health_hosts import routed_host
@@ -125,11 +125,12 @@ class PortGuards:
     def of(self, id_: str) -> tuple[GuardSpec, ...]:
         """Return the assignment's own guarded ports, and those that its providers serve to it."""
         mesh = self._reader.mesh
-        own = list(self._sources.get(id_, {}).items())
+        own = self._sources.get(id_, {}).items()
+        guards = [GuardSpec(self._address(id_), port, tuple(sorted(sources))) for port, sources in own]
         if ranges := proxy_ranges(mesh, mesh.assignments[id_]):
             # podman's masquerading hides from Caddy whether a local proxy or a container connects.
-            own.append((self._reader.bindings[id_, HTTP].fields["port"], set(ranges)))
-        guards = (GuardSpec(self._address(id_), port, tuple(sorted(sources))) for port, sources in own)
+            address = "127.0.0.0/8" if is_on_loopback(ranges) else self._address(id_)
+            guards.append(GuardSpec(address, self._reader.bindings[id_, HTTP].fields["port"], ranges))
         return tuple(sorted((*guards, *self._served.get(id_, ()))))
 
     def _ports_in(self, owner: str, texts: Mapping[str, Tree]) -> Iterator[int]:

@@ -18,6 +18,9 @@ DEFAULT_PORT = 8080
 CONTAINER_PORT = 2080
 """Caddy restarts with its saved configuration, so the listener that trusts headers must never be on a port
 that is public once the proxy is removed."""
+PROBE_HEADER, PROBE_OK = "Gitmesh-Probe", "ok"
+"""Caddy echoes this request header, or sets it to the reason why it did not route the request. A response
+without it comes from the proxy itself."""
 
 
 def range_problem(text: str) -> str | None:

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping
 from functools import cache, partial
 from itertools import accumulate
 
-from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, proxy_ranges, supports_proxy
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, HTTP, HTTPS, proxy_ranges, supports_proxy
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname, covers_hostname
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.route import (
     FORWARD_AUTH,
     OPTIONS,
@@ -131,6 +131,17 @@ def _uncertified_wildcards(
         if wildcards:
             message = f"the wildcard `{wildcards[0]}` cannot get an automatic certificate"
             yield Code.ROUTE_BAD, ask, message, Fix(advice, supply)
+
+
+def leftover_port_warnings(mesh: Mesh) -> Iterator[Refusal]:
+    """Warn if only the edge's HTTP port is moved, as it still is after `behind-proxy` is removed."""
+    for edge in mesh.assignments.values():
+        is_direct = EDGE_SEAT in edge.holds and not mesh.behind_proxy
+        if is_direct and edge.place.get(HTTP, 80) != 80 and HTTPS not in edge.place:
+            message = "the edge does not listen on port 80, so visitors are not redirected to HTTPS"
+            fix = drop_fix("remove this entry if it was meant for a proxy")
+            at = edge.at.child("place", HTTP)
+            yield Refusal(Code.PLACE_BAD, f"{edge.id}.{HTTP}", message, at, answers=(fix,))
 
 
 def _option_problems(

@@ -11,14 +11,13 @@ from collections.abc import Sequence
 
 from msgspec import Struct, convert
 
-from gitmesh.core.model.behind_proxy import BEHIND_PROXY
+from gitmesh.core.model.behind_proxy import BEHIND_PROXY, PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.route import PODMAN_POOL
 from gitmesh.host.adapters.base import Backend
 
-PROBE_HEADER = "Gitmesh-Probe"
-"""Caddy returns this request header, which tells its responses from those of the proxy's default site."""
-
+_GATEWAYS = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
+"""A proxy on this node appears as podman's gateway, which can have any private address. The port guard
+rejects containers and unlisted machines."""
 _LAST_ADDRESS = r"(?:^|,) *(?:::ffff:)?([0-9A-Fa-f:.\[\]]+)$"
 _UNKNOWN = "unknown"
 _FORWARDED = {"X-Forwarded-For": ["{http.vars.client_ip}"], "X-Forwarded-Proto": ["https"]}
@@ -37,7 +36,7 @@ class FrontProxy(Struct, frozen=True):
 
     def server(self, routes: Sequence[Json]) -> dict[str, Json]:
         """Return the HTTP server that offers `routes` to the proxy."""
-        no_route = {"handle": [_error(503, "no route has the name in this request's Host header")]}
+        no_route = {"handle": [_respond(503, "no route has this name; the proxy must keep the Host header")]}
         return {
             "listen": [f":{self.port}"],
             "automatic_https": {"disable": True},
@@ -46,10 +45,9 @@ class FrontProxy(Struct, frozen=True):
 
     def _entry_routes(self) -> list[Json]:
         """Return the routes that check the proxy's request and take the client's address from it."""
-        # A proxy on this node appears as podman's gateway. So would containers, which the port guard rejects.
-        is_proxy = {"remote_ip": {"ranges": [*self.ranges, PODMAN_POOL]}}
-        reject = _error(403, f"{{http.request.remote.host}} is not listed in `{BEHIND_PROXY}`")
-        answer_probe = {"handler": "headers", "response": {"set": {PROBE_HEADER: ["1"]}}}
+        is_proxy = {"remote_ip": {"ranges": [*self.ranges, *_GATEWAYS]}}
+        reject = _respond(403, f"{{http.request.remote.host}} is not listed in `{BEHIND_PROXY}`")
+        answer_probe = {"handler": "headers", "response": {"set": {PROBE_HEADER: [PROBE_OK]}}}
         read_client = {
             "handler": "map",
             "source": "{http.request.header.X-Forwarded-For}",
@@ -57,15 +55,15 @@ class FrontProxy(Struct, frozen=True):
             "mappings": [{"input_regexp": _LAST_ADDRESS, "outputs": ["${1}"]}],
             "defaults": [_UNKNOWN],
         }
-        lacks_client = _error(502, "the proxy must send the client's address in X-Forwarded-For")
-        location = {"Location": ["https://{http.request.host}{http.request.uri}"]}
-        to_https = {"handler": "static_response", "status_code": 308, "headers": location}
+        lacks_client = _respond(502, "the proxy must send the client's address in X-Forwarded-For")
+        to_https = _respond(308, "the proxy sent X-Forwarded-Proto: http")
+        to_https["headers"]["Location"] = ["https://{http.request.host}{http.request.uri}"]
         return [
             {"match": [{"not": [is_proxy]}], "handle": [reject]},
             {"handle": [read_client, {"handler": "vars", "client_ip": "{gitmesh_client}"}]},
             {"match": [{"vars": {"client_ip": [_UNKNOWN]}}], "handle": [lacks_client]},
             {"match": [{"header": {"X-Forwarded-Proto": ["http"]}}], "handle": [to_https]},
-            {"match": [{"header": {PROBE_HEADER: ["1"]}}], "handle": [answer_probe]},
+            {"match": [{"header": {PROBE_HEADER: [PROBE_OK]}}], "handle": [answer_probe]},
         ]
 
 
@@ -84,5 +82,11 @@ def with_forwarded_client(route: Json) -> Json:
     return copied
 
 
-def _error(status: int, reason: str) -> Json:
-    return {"handler": "static_response", "status_code": status, "body": f"gitmesh: {reason}\n"}
+def _respond(status: int, reason: str) -> Json:
+    headers = {PROBE_HEADER: [reason]}
+    return {
+        "handler": "static_response",
+        "status_code": status,
+        "headers": headers,
+        "body": f"gitmesh: {reason}\n",
+    }

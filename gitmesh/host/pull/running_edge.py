@@ -9,13 +9,16 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY
-from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration, PublishSpec
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.pull.local_node import LocalNode
 
 
-def with_running_edge(node: LocalNode, declaration: Declaration) -> Declaration:
-    """Return the declaration, with the adapter options and guards that suit each edge's actual ports."""
+def with_running_edge(node: LocalNode, declaration: Declaration, *, may_restart: bool = False) -> Declaration:
+    """Return the declaration, with the adapter options and guards that suit each edge's actual ports.
+
+    If an edge `may_restart`, its new port is guarded too, because Caddy restores its listener by itself.
+    """
     specs = dict(declaration.assignments)
     for id_, spec in declaration.assignments.items():
         running = _earlier_edge(node, id_) if "route" in spec.provides else None
@@ -24,12 +27,13 @@ def with_running_edge(node: LocalNode, declaration: Declaration) -> Declaration:
         route, options = spec.provides["route"], running.provides["route"].options
         if BEHIND_PROXY in options or BEHIND_PROXY in route.options:
             provides = {**spec.provides, "route": replace(route, options=options)}
-            specs[id_] = replace(spec, provides=provides, guards=running.guards)
+            upcoming = spec.guards if may_restart and BEHIND_PROXY in options else ()
+            specs[id_] = replace(spec, provides=provides, guards=(*running.guards, *upcoming))
     return replace(declaration, assignments=specs)
 
 
-def _ports(spec: AssignmentSpec) -> set[tuple[int, int]]:
-    return {(each.port, each.listens) for container in spec.containers.values() for each in container.publish}
+def _ports(spec: AssignmentSpec) -> set[PublishSpec]:
+    return {each for container in spec.containers.values() for each in container.publish}
 
 
 def _earlier_edge(node: LocalNode, id_: str) -> AssignmentSpec | None:

@@ -135,7 +135,8 @@ def _private_rules() -> Iterator[str]:
 
 def _port_rules(address: str, port: int, bridges: Collection[str], sources: Collection[str]) -> Iterator[str]:
     """Yield the rules for a port, which is on this node if it has `sources`."""
-    for target in ["fib daddr type local"] if sources else _address_matches("daddr", address):
+    on_any_address = sources and "/" not in address  # a port on loopback is declared with that network
+    for target in ["fib daddr type local"] if on_any_address else _address_matches("daddr", address):
         match = f"tcp dport {port} {target}"
         yield from (f"{match} iifname {each} accept" for each in sorted(bridges))
         for source in sources:

@@ -10,6 +10,7 @@ from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.routes import leftover_port_warnings
 from gitmesh.repo.load.mesh_file import check_mesh_file
 from tests.core.resolve.test_routes import base, codes, resolved
 
@@ -64,6 +65,12 @@ def test_setting_is_never_ignored(file: str, old: str, new: str, code: Code) -> 
     files = behind()
     files[file] = files[file].replace(old, new)
     assert codes(resolved({}, files)) == [code]
+
+
+def test_port_left_over_from_the_proxy_gets_a_warning() -> None:
+    placed = {ASSIGNMENT: base()[ASSIGNMENT].replace("place:", "place: {http: 8081}")}
+    for files, expected in ((placed, [Code.PLACE_BAD]), (behind() | placed, []), ({}, [])):
+        assert [each.code for each in leftover_port_warnings(resolved({}, files).mesh)] == expected
 
 
 def test_certificates_belong_to_the_proxy() -> None:

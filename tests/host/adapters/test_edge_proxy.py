@@ -22,9 +22,9 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
+from gitmesh.core.model.behind_proxy import PROBE_HEADER, PROBE_OK
 from gitmesh.host.adapters.base import Backend, Consumer
 from gitmesh.host.adapters.edge import CaddyEdge
-from gitmesh.host.adapters.edge_proxy import PROBE_HEADER
 from tests.certificates import self_signed
 from tests.host.adapters.test_edge_options import SESSION, Echo, Edge, SignIn
 from tests.host.server_benches import EdgeBench
@@ -170,11 +170,15 @@ def test_large_uploads_and_websockets_pass(site: Proxied) -> None:
         assert stream.recv(4096) == b"PING\n"
 
 
-def test_probe_recognises_caddy_before_the_route_exists(site: Proxied) -> None:
-    CaddyEdge().remove(site.backend, site.publish())
-    status, _, headers = site.visit({PROBE_HEADER: "1"})
-    assert status == 503 and PROBE_HEADER in headers
+def test_probe_learns_why_a_request_was_not_routed(site: Proxied) -> None:
+    route, probe = site.publish(), {PROBE_HEADER: PROBE_OK}
+    assert site.visit(probe)[2][PROBE_HEADER] == PROBE_OK
     assert PROBE_HEADER not in site.visit({})[2]
+    assert CLIENT in site.visit(probe, port="caddy")[2][PROBE_HEADER]
+    assert XFF in site.visit(probe, port="caddy", source=PROXY)[2][PROBE_HEADER]
+    CaddyEdge().remove(site.backend, route)
+    status, _, headers = site.visit(probe)
+    assert status == 503 and "Host" in headers[PROBE_HEADER]
 
 
 def test_routes_move_between_https_and_the_proxy(site: Proxied) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.declaration import AssignmentSpec, GuardSpec
 from gitmesh.host.runtimes import port_guard
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.units import MeshOwner
@@ -62,6 +62,10 @@ OPEN = {
 
 def connections_after(script: str) -> set[str]:
     """Run `script` on a new node, and return the connections that succeed."""
+    has_programs = all(map(shutil.which, ("nft", "ip", "busybox")))
+    require(
+        has_programs and os.geteuid() == 0, "filtering packets needs root, nftables, iproute2 and busybox"
+    )
     attempts = "".join(f"try {each} &\n" for each in OPEN | CLOSED)
     isolated = ("unshare", "--net", "--mount-proc", "--pid", "--kill-child")
     commands = f"{NETWORK}{script}\n{attempts}wait"
@@ -70,10 +74,6 @@ def connections_after(script: str) -> set[str]:
 
 
 def test_private_ports_are_closed_outside_wireguard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    has_programs = all(map(shutil.which, ("nft", "ip", "busybox")))
-    require(
-        has_programs and os.geteuid() == 0, "filtering packets needs root, nftables, iproute2 and busybox"
-    )
     routes = tmp_path / "route"
     routes.write_text("br-lan\t00000000\t026433C6\t0003\t0\t0\t0\t00000000\t0\t0\t0\n")
     monkeypatch.setattr(port_guard, "ROUTES", routes)
@@ -81,3 +81,21 @@ def test_private_ports_are_closed_outside_wireguard(tmp_path: Path, monkeypatch:
     files = port_guard.guard_files(MeshOwner("id", "hellas"), {"db@athens": AssignmentSpec("db")}, TUNNEL)
     assert connections_after("") == OPEN | CLOSED
     assert connections_after(files[GUARD_SCRIPT]) == OPEN
+
+
+@pytest.mark.parametrize(
+    ("guard", "is_open"),
+    [
+        (GuardSpec(TUNNEL, 443, ("192.0.2.0/24", "2001:db8::/64")), True),
+        (GuardSpec(TUNNEL, 443, ("172.18.0.0/16",)), False),
+        (GuardSpec("127.0.0.0/8", 443, ("127.0.0.1/32",)), True),  # another service has the public address
+    ],
+)
+def test_port_for_a_proxy_admits_its_networks(
+    guard: GuardSpec, is_open: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(port_guard, "PODMAN", "sh -c 'echo hellas.caddy podman1'")
+    specs = {"caddy@athens": AssignmentSpec("caddy", guards=(guard,))}
+    found = connections_after(port_guard.guard_files(MeshOwner("id", "hellas"), specs, None)[GUARD_SCRIPT])
+    assert ("eth1 192.0.2.1 443" in found) == is_open
+    assert "podman2 10.89.1.2 80" not in found

@@ -54,7 +54,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     # The older formats cannot distinguish a new service from a new node, which must start its services.
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
     # Before a protected service starts, and again once the services that leave have stopped.
-    _guard_ports(node, runtime, bundle.declaration)
+    _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
     summary = apply_or_roll_back(
         node.root,
         runtime,
@@ -69,7 +69,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
             not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
         ),
     )
-    network.failed += _guard_ports(node, runtime, bundle.declaration)
+    network.failed += _guard_ports(node, runtime, with_running_edge(node, bundle.declaration))
     if rollout is not None:
         restart_healthy_periods(node.state, rollout, summary, node.now)
         summary = replace(summary, held=(*summary.held, *sorted(unstarted)))
@@ -101,7 +101,7 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
     """Guard the declared ports, and those of services that still run here, as they do during a move."""
     if not runtime.starts_containers:
         return []
-    specs = dict(with_running_edge(node, declaration).assignments)
+    specs = dict(declaration.assignments)
     tunnel = None if declaration.wireguard is None else declaration.address
     try:
         for id_ in set(node.applied_ids()) - specs.keys() if node.root.exists(GUARD_SCRIPT) else ():
