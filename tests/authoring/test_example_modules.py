@@ -16,7 +16,7 @@ from gitmesh.repo.load.commit import load
 from tests.real import PROJECT
 from tests.test_template import refusals_of, template
 
-PAGES = ["tutorial/first-module.md", "how-to/module-patterns.md", "how-to/write-provider.md"]
+PAGES = ["tutorial/first-module.md", "how-to/write-modules.md"]
 HERE = Path(__file__).parent
 APPLICATIONS = sorted(each.name for each in HERE.iterdir() if (each / "modules").is_dir())
 

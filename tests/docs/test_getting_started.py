@@ -53,7 +53,7 @@ def test_pipx_install_builds_a_wheel_with_its_assets(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_local_mesh_guide_works_as_written(tmp_path: Path) -> None:
-    steps = code_blocks((PROJECT / "docs/how-to/local-mesh.md").read_text())
+    steps = code_blocks((PROJECT / "docs/tutorial/local-mesh.md").read_text())
     shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh-repo-template")
     run_shell("".join(steps), tmp_path)
     headline = run_shell("gitmesh status", tmp_path / "hellas").splitlines()[0]

@@ -310,7 +310,7 @@ def test_accidentally_replaced_key_is_recovered(lived: Year, how: str) -> None:
             assert "existing data may need" in house.run("hand", key, "--file", str(file))
             assert "existing data may need" in house.run("plan")
             house.merge("the wrong file")
-    assert f"{key} has a new value" in status(lived) and "how-to/rotate-secrets.md" in status(lived)
+    assert f"{key} has a new value" in status(lived) and "how-to/secrets.md" in status(lived)
 
     world.edit("assignments/athens/notes.yaml", ["fresh"], False)
     world.edit(module, ["requires", "key"], handed)

@@ -276,7 +276,7 @@ class Year(RuleBasedStateMachine):
         node = self.machine(which)
         for each in self.software:
             each.retired += each.logins.pop(node.removeprefix("new-"), [])
-        # Backups contain the old administrator password (docs/how-to/restore-database.md).
+        # Backups contain the old administrator password (docs/how-to/backup-restore.md).
         self.saved.clear()
         self.house.run("node", "revoke", node)
         self.house.publish(f"{node} was stolen")

@@ -106,5 +106,5 @@ def next_steps(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: st
     for module in copied:
         yield (
             f"once {module}@{node} is deployed, `gitmesh status` prints the command that stops the old "
-            "containers and copies the database (docs/how-to/adopt-databases.md)"
+            "containers and copies the database (docs/how-to/adopt-containers.md)"
         )

@@ -100,6 +100,9 @@ def _replay_warning(path: str) -> Refusal:
         At(path, shown=False),
         answers=(
             Fix("supply the earlier value again", f"gitmesh hand {name}"),
-            Fix("if you no longer have the value, see docs/how-to/rotate-secrets.md"),
+            Fix(
+                "if you no longer have the value, see "
+                "docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"
+            ),
         ),
     )

@@ -185,7 +185,7 @@ def _confirm_new_secrets(bound: Sequence[str]) -> bool:
         "  if the vault runs on another machine, run genesis there",
         "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
         "If the store and the recovery key are both lost, answer yes and supply the old values: "
-        "docs/how-to/reset-trust.md",
+        "docs/how-to/lost-keys.md",
     ]
     click.echo("\n".join(lines), err=True)
     message = (

@@ -29,7 +29,7 @@ from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.core.model.reference import Text
 from gitmesh.core.resolve.upgrades import REINDEX_NOTE
 
-_DOCS_PAGE = "docs/how-to/adopt-databases.md"
+_DOCS_PAGE = "docs/how-to/adopt-containers.md"
 _VERSION_LABEL = "org.opencontainers.image.version"
 _DATABASE_CHECKS = ("postgres", "mariadb", "s3")
 """The credential checks that identify providers of persistent data."""

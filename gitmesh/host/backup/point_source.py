@@ -108,7 +108,7 @@ class PointSource(Struct, frozen=True):
             if repository.dump(self.context.part.source.location, f"keys/{name}") != current.value.reveal():
                 raise TransferError(
                     f"{id_} was replaced after the restore point; to continue, bring back the old "
-                    "value: docs/how-to/rotate-secrets.md#recover-a-key-that-was-replaced-by-mistake"
+                    "value: docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"
                 )
 
 

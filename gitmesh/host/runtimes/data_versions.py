@@ -220,7 +220,7 @@ def _check_redis_snapshot(root: RootDir, filled: FilledAssignment, container: st
     if not any(root.exists(f"{folder}/{each}") for each in REDIS_APPEND_ONLY_FILES):
         raise ContainerError(
             f"the server would ignore the snapshot {root.shown(folder)}/{REDIS_SNAPSHOT} and overwrite it; "
-            "configure the module to load the snapshot first (docs/how-to/adopt-databases.md)"
+            "configure the module to load the snapshot first (docs/how-to/adopt-containers.md)"
         )
 
 

@@ -1,7 +1,7 @@
 """Generate a mesh's editor schemas and the file patterns that they apply to.
 
 A YAML language server selects schemas only by file name, so each module gets its own assignment schema
-(docs/how-to/editor.md).
+(docs/how-to/write-modules.md).
 """
 
 from __future__ import annotations

@@ -425,7 +425,7 @@ def test_restore_watches_the_data_disk() -> None:
 
 def test_large_rows_and_history_of_mariadb_are_copied() -> None:
     """mariadb-dump needs options for both, and the documentation must use the same options."""
-    page = " ".join((PROJECT / "docs/how-to/restore-database.md").read_text().split())
+    page = " ".join((PROJECT / "docs/how-to/backup-restore.md").read_text().split())
     assert f"mariadb-dump --user=root {WHOLE_MARIADB} --databases" in page
     with restore_bench("mariadb") as it:
         for each in (it.two.old, it.two.new):
@@ -480,6 +480,6 @@ def test_versioned_rows_stay_current_on_newer_mariadb(monkeypatch: pytest.Monkey
 def test_a_redis_that_refuses_its_administrator_names_the_recipe() -> None:
     with (
         temporary_server(redis_in) as server,
-        pytest.raises(RejectedError, match="docs/how-to/restore-database"),
+        pytest.raises(RejectedError, match="docs/how-to/backup-restore"),
     ):
         Redis().inventory(replace(redis_backend(server), admin=Secret("GMCANARY-of-another-day")))
