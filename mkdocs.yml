@@ -1,15 +1,20 @@
-# Build with `./dev docs`. The navigation follows the links in docs/README.md.
+# Zensical's settings. Build with `./dev docs`, which adds the navigation from docs/README.md.
 site_name: gitmesh
-site_dir: build/site
+site_description: Deploy containers to plain Linux machines from a git repository.
 use_directory_urls: false
 theme:
-  name: mkdocs
-  highlightjs: false  # It would be loaded from a CDN.
-  color_mode: auto
+  font: false  # It would be loaded from a CDN.
+  features: [navigation.tabs, navigation.sections, navigation.footer, content.code.copy]
+  palette:
+    - media: '(prefers-color-scheme: light)'
+      scheme: default
+      toggle: {icon: lucide/sun, name: Switch to dark mode}
+    - media: '(prefers-color-scheme: dark)'
+      scheme: slate
+      toggle: {icon: lucide/moon, name: Switch to light mode}
+extra_css: [site.css]
 plugins: [search]
-hooks: [tools/mkdocs_hooks.py]
 markdown_extensions:
   - toc: {permalink: true}
-validation:
-  anchors: warn
-  unrecognized_links: warn
+  - pymdownx.highlight
+  - pymdownx.superfences

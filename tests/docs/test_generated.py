@@ -1,8 +1,6 @@
-"""The generated reference is current and complete, and the site hooks preserve pages and broken links."""
+"""The generated reference is current and complete, and the site preserves pages and broken links."""
 
 from difflib import unified_diff
-from pathlib import Path
-from types import SimpleNamespace
 
 import click
 import pytest
@@ -10,7 +8,7 @@ import pytest
 from gitmesh.cli.main import cli
 from gitmesh.repo.yaml import validate
 from tests.repo.yaml.test_schemas import walk
-from tools import mkdocs_hooks
+from tools import docs_site
 from tools.reference import FOLDER, PAGES, render
 
 
@@ -51,23 +49,25 @@ def test_every_described_key_is_in_the_configuration_reference() -> None:
     assert [each for each in descriptions if each not in page] == []
 
 
-def test_navigation_follows_the_index_and_includes_unlisted_pages(tmp_path: Path) -> None:
-    for name in ("how-to/a.md", "tutorial/a.md", "tutorial/b.md"):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).touch()
-    (tmp_path / "README.md").write_text("[a](how-to/a.md)\n## Index\n[b](tutorial/b.md#top) [c](../c.md)")
-    config = SimpleNamespace(docs_dir=tmp_path)
-    mkdocs_hooks.on_config(config)
-    assert config.nav == [
-        "README.md",
-        {"Tutorial": ["tutorial/b.md", "tutorial/a.md"]},
-        {"How-to": ["how-to/a.md"]},
+def test_navigation_follows_the_headings_of_the_index() -> None:
+    index = "- See [a](a.md)\n## Guides\n### Deploy\n- [B](b.md)\n## Reference\n- [A](a.md)"
+    assert docs_site.read_navigation(index) == [
+        {"Home": "README.md"},
+        {"Guides": [{"Deploy": [{"B": "b.md"}]}]},
+        {"Reference": [{"A": "a.md"}]},
     ]
 
 
+def test_navigation_includes_every_page() -> None:
+    """Decision records are one level deeper, and have their own index."""
+    docs = FOLDER.parent
+    navigation = str(docs_site.read_navigation((docs / "README.md").read_text()))
+    pages = [page.relative_to(docs).as_posix() for page in docs.glob("*/*.md")]
+    assert [page for page in pages if page not in navigation] == []
+
+
 def test_only_valid_links_that_leave_the_site_become_paths() -> None:
-    page = SimpleNamespace(file=SimpleNamespace(abs_src_path=FOLDER / "cli.md"))
-    config = SimpleNamespace(docs_dir=FOLDER.parent)
+    page = FOLDER / "cli.md"
     kept = "[page](refusals.md#cycle) [broken](../../missing.md) [web](https://example.org)"
-    result = mkdocs_hooks.on_page_markdown(f"{kept} [terms](../../LICENSE)", page, config)
+    result = docs_site.replace_outside_links(f"{kept} [terms](../../LICENSE)", page, FOLDER.parent)
     assert result == f"{kept} terms (`LICENSE`)"
