@@ -64,7 +64,7 @@ def settle(world):
     deploy(world)
     for _ in range(4):
         results = world.round(world.pass_time(61))
-    assert not results["athens"].conditions, repr(results["athens"])
+    assert not results["athens"].conditions
     deploy(world)
 
 
@@ -114,7 +114,9 @@ def site(tmp_path, monkeypatch):
         yield world, first, second
 
 
-def test_point_from_before_the_bucket_leaves_it_alone(world):
+def test_point_from_before_the_bucket_leaves_it_alone(tmp_path):
+    # The `world` fixture would make every sign-in fail for the rest of this file.
+    world = World.begin(tmp_path / "world")
     for path, text in {**FILES, ASSIGNMENT: "{}\n"}.items():
         world.write(path, text)
     before = world.commit_push()
