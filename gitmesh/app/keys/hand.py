@@ -9,9 +9,10 @@ from typing import IO
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
 from gitmesh.app.keys.certificate import prepare_certificate
+from gitmesh.app.keys.dns_credentials import DnsCredentialsError, is_dns_credentials, prepare_dns_credentials
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
 from gitmesh.core.declare.declarations import build_declarations
@@ -34,18 +35,28 @@ _NEWLINE_WARNING = "warning: the value ends in a newline; for a password, repeat
 
 
 def hand_secret(
-    checkout: Checkout, name: str, read_value: Callable[[], Secret], *, new: bool = False
+    checkout: Checkout,
+    name: str,
+    read_value: Callable[[], Secret],
+    *,
+    new: bool = False,
+    file: Path | None = None,
 ) -> MeshEdit:
     """Return the edit that writes the encrypted value to handed/NAME.yaml. Raises CommandError.
 
     `read_value` is called only after the name and the recipients are validated. `new` allows a name that
-    nothing requires yet.
+    nothing requires yet. `file` is the value's source, which must not be committed.
     """
     readers = _find_readers(checkout, name, new)
     roots = load_current_roots(checkout)
     root = roots.chain[-1].root
     to, left_out = handed_recipients(checkout, roots)
     value, affix_notes = _strip_module_affixes(checkout, readers or (name,), read_value())
+    if any(is_dns_credentials(checkout.mesh, id_) for id_ in readers or (name,)):
+        try:
+            value = prepare_dns_credentials(value)
+        except DnsCredentialsError as error:
+            raise RefusedError(f"{name}: {error}") from None
     _check_contracts(name, value, readers)
     _check_formats(checkout, value, readers)
     value, certificate_notes = prepare_certificate(checkout.resolve()[0], readers, value)
@@ -60,6 +71,7 @@ def hand_secret(
         *(() if _is_whole_file(name, readers) else _single_value_warnings(value, readers)),
         *certificate_notes,
         *_replacement_warnings(checkout, readers),
+        *exposed_input_warnings(checkout, [file] if file else []),
         *left_out,
         "the vault reads the value after the next deploy",
     )

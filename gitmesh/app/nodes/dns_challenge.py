@@ -10,20 +10,20 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.dns_credentials import (
+    CREDENTIALS_HELP,
+    LEGO,
+    PROVIDER_LIST,
+    DnsCredentialsError,
+    prepare_dns_credentials,
+)
 from gitmesh.app.keys.hand import read_secret_file
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.wireguard import PRIVATE_NETWORKS
 from gitmesh.trust.secret import Secret
 
-LEGO = "lego"
 DNS_CHALLENGE_GUIDE = "docs/how-to/tls.md#without-open-ports"
-_CREDENTIALS_LINE = re.compile(rb"|#.*|(export +)?[A-Z][A-Z0-9_]* *=[^=].*")
-_PROVIDER_LIST = "https://go-acme.github.io/lego/dns/ lists the providers and their variables"
-_CREDENTIALS_HELP = (
-    "write your provider's variables to a file, one on each line, such as CF_DNS_API_TOKEN=...\n"
-    f"{_PROVIDER_LIST}"
-)
 
 
 class DnsAccount(Struct, frozen=True):
@@ -38,9 +38,9 @@ def read_dns_account(domain: str, provider: str | None, file: Path | None) -> Dn
     if provider is None and file is None:
         return None
     if provider is None or file is None:
-        raise UsageError(f"pass both --dns-provider and --dns-credentials\n{_CREDENTIALS_HELP}")
+        raise UsageError(f"pass both --dns-provider and --dns-credentials\n{CREDENTIALS_HELP}")
     if not re.fullmatch("[a-z0-9-]+", provider):
-        raise UsageError(f"--dns-provider must be a code such as cloudflare or route53\n{_PROVIDER_LIST}")
+        raise UsageError(f"--dns-provider must be a code such as cloudflare or route53\n{PROVIDER_LIST}")
     if f".{domain}".endswith(LOCAL_SUFFIXES):
         raise UsageError(
             f"public authorities do not certify the local domain {domain}\n"
@@ -50,13 +50,11 @@ def read_dns_account(domain: str, provider: str | None, file: Path | None) -> Dn
         credentials = read_secret_file(file)
     except (UsageError, OSError):
         # The argument is not quoted, because it may be the token itself.
-        raise UsageError(f"--dns-credentials must name a readable file\n{_CREDENTIALS_HELP}") from None
-    if b"=" not in credentials.reveal():
-        raise UsageError(f"{file} has no NAME=value line\n{_CREDENTIALS_HELP}")
-    for number, line in enumerate(credentials.reveal().splitlines(), 1):
-        if not _CREDENTIALS_LINE.fullmatch(line.strip()):
-            raise UsageError(f"{file}:{number}: the line is not NAME=value\n{_CREDENTIALS_HELP}")
-    return DnsAccount(provider, credentials)
+        raise UsageError(f"--dns-credentials must name a readable file\n{CREDENTIALS_HELP}") from None
+    try:
+        return DnsAccount(provider, prepare_dns_credentials(credentials))
+    except DnsCredentialsError as error:
+        raise UsageError(f"{file}: {error}") from None
 
 
 def is_private_address(host: str) -> bool:

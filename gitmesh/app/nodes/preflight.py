@@ -15,11 +15,11 @@ from msgspec import Struct
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.dns_credentials import LEGO
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
 from gitmesh.app.nodes.access import HERE, ssh_settings
 from gitmesh.app.nodes.dns_challenge import (
     DNS_CHALLENGE_GUIDE,
-    LEGO,
     DnsAccount,
     is_private_address,
     rebind_hint,

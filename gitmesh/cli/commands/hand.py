@@ -64,6 +64,6 @@ def hand(
         if file is not None and stdin:
             raise UsageError("--file and --stdin cannot be used together")
         edit = hand_secret(
-            open_to_edit(repo), name, lambda: read_secret_input(name, file, stdin, keep), new=new
+            open_to_edit(repo), name, lambda: read_secret_input(name, file, stdin, keep), new=new, file=file
         )
         save_and_print(edit, form)

@@ -12,8 +12,9 @@ from typing import Any
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.dns_credentials import LEGO
 from gitmesh.app.nodes.access import HERE
-from gitmesh.app.nodes.dns_challenge import LEGO, read_dns_account
+from gitmesh.app.nodes.dns_challenge import read_dns_account
 from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
 from gitmesh.app.nodes.proxy_setup import edge_url, proxy_instructions

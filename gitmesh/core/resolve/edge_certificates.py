@@ -78,6 +78,10 @@ def _source_problem(reader: FieldReader, provider: Assignment) -> tuple[str, Fix
         if name.endswith(LOCAL_SUFFIXES):
             fix = Fix("use only names in public DNS, starting with `domain` in mesh.yaml")
             return f"public authorities do not certify the local name {name}", fix
+        wildcard = f"*.{name.partition('.')[2]}"
+        if name != wildcard and wildcard in source.names:
+            fix = Fix(f"remove {name} from `extra-names`")
+            return f"{wildcard} already covers {name}, and Let's Encrypt rejects redundant names", fix
     return None
 
 

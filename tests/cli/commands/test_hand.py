@@ -447,3 +447,24 @@ def test_the_roots_are_verified_once(world: World, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(anchor, "root_chain", verified)
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
     assert verified.call_count == 1
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_dns_credentials_from_windows_are_converted(world: World, encoding: str) -> None:
+    name, text = "lego@delphi.credentials", f"CF_DNS_API_TOKEN={VALUE}\r\n"
+    assert hand(world, "--new", name, said=text.encode(encoding)).exit_code == 0
+    assert decrypt_supplied(world, name) == text.encode()
+
+
+@pytest.mark.parametrize("text", [VALUE, f"# TOKEN={VALUE}", f"A=b\n{VALUE}", f"A={VALUE}\xff"])
+def test_dns_credentials_that_lego_cannot_read_are_refused(world: World, text: str) -> None:
+    done = hand(world, "--new", "lego@delphi.credentials", said=text.encode("latin-1"))
+    assert done.exit_code == 3 and VALUE not in done.output
+    assert not list(world.mesh.glob("handed/lego*"))
+
+
+def test_plaintext_file_in_the_repository_gets_a_warning(world: World) -> None:
+    for folder in (world.folder, world.mesh):
+        (folder / "token.txt").write_text("a-token-in-a-file")
+        done = hand(world, TOKEN, "--file", folder / "token.txt")
+        assert done.exit_code == 0 and ("token.txt" in done.output) == (folder == world.mesh)

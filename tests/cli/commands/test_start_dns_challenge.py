@@ -53,3 +53,7 @@ def test_dns_challenge_is_suggested_for_a_private_address(
     plan = ("--dry-run", "--public", address)
     assert ("--dns-provider" in laptop.start(*plan).output) == is_suggested
     assert "--dns-provider" not in laptop.start(*plan, *options(laptop)).output
+
+
+def test_dns_credentials_may_have_a_byte_order_mark(laptop: Laptop) -> None:
+    assert laptop.start("--dry-run", *options(laptop, f"\ufeffCF_DNS_API_TOKEN={TOKEN}\r\n")).exit_code == 0

@@ -83,3 +83,8 @@ def test_wildcard_alias_must_be_in_the_certificate() -> None:
     files = {APP: assignment({"aliases": ["*.git.example.org"]})}
     assert not codes(with_lego(files))
     assert codes(with_lego(files, values="{provider: ovh}")) == [Code.ROUTE_BAD]
+
+
+@pytest.mark.parametrize("names", ["example.org,www.example.org", "www.example.net,*.example.net"])
+def test_name_that_a_wildcard_covers_is_refused(names: str) -> None:
+    assert codes(with_lego({}, values=f"{{provider: ovh, extra-names: '{names}'}}")) == [Code.ROUTE_BAD]
