@@ -175,7 +175,8 @@ def test_fresh_database_requires_newer_formats(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, anew)
     assert result.exit_code == 1 and not git(world.mesh, "status", "--short")
     assert "cannot reset `database` of gitea@athens" in result.stderr
-    run_shell(world, result.stderr.partition("  try: ")[2])
+    assert result.stderr.endswith("try: gitmesh upgrade\n")
+    world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
     world.commit_push("a newer release")
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")
@@ -242,7 +243,8 @@ def test_renaming_a_data_key_is_refused_in_old_formats(tmp_path: Path, named: st
     assert (refusal.code, refusal.subject) == (Code.MOVE_UNSAID, "gitea@athens.signing")
 
     world.write(MODULE, module)
-    run_shell(world, next(each.command for each in refusal.answers if each.command))
+    assert "gitmesh upgrade" in [each.command for each in refusal.answers]
+    world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
     world.commit_push("a newer release")
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")

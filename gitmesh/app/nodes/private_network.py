@@ -38,7 +38,7 @@ def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
     if not can_read(mesh.gitmesh or FIRST_RELEASE, V0_2):
         raise CommandError(
             "the node needs a private address\n"
-            f"pass --address, or set `gitmesh: '{V0_2}'` in mesh.yaml to use WireGuard",
+            f"pass --address, or upgrade the mesh to `gitmesh: '{V0_2}'` or later to use WireGuard",
             raise_release_fix(mesh.gitmesh, "this").command,
         )
     return True

@@ -69,8 +69,7 @@ def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
     if main not in files:
         fix = raise_release_fix(checkout.mesh.gitmesh, "run this command again", __version__)
         raise RefusedError(
-            f"`{name}` needs gitmesh {_DEFINITIONS_NEED}, but the mesh uses an earlier release\n"
-            f"run `gitmesh upgrade`; or, if the nodes and the controller are up to date, {fix.text}",
+            f"`{name}` needs gitmesh {_DEFINITIONS_NEED}, but the mesh uses an earlier release\n{fix.text}",
             fix.command,
         )
     return stamped(files_of(files, main), release) | missing_contracts(

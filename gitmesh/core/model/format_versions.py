@@ -62,11 +62,15 @@ def formats_of(named: str | None, record: Record) -> str:
 
 def raise_release_fix(named: str | None, next_step: str, release: str = V0_2) -> Fix:
     """Return a fix that raises mesh.yaml's release from `named` to `release` before `next_step`."""
-    advice = (
-        f"deploy a commit that only sets `gitmesh: '{release}'` in mesh.yaml, then {next_step} "
-        "(docs/reference/repository.md)"
-    )
+    setting = f"`gitmesh: '{release}'`"
     if can_read(named or FIRST_RELEASE, release):
-        return Fix(advice)
-    edit = f"\\$a gitmesh: '{release}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{release}'/"
-    return Fix(advice, f'sed -i "{edit}" mesh.yaml')
+        return Fix(
+            f"deploy a commit that only sets {setting} in mesh.yaml, then {next_step} "
+            "(docs/reference/repository.md)"
+        )
+    # Editing mesh.yaml alone would leave the nodes and CI on a release that cannot read the new formats.
+    return Fix(
+        f"upgrade the mesh to {setting} or later without this change, then {next_step} "
+        "(docs/how-to/upgrade.md)",
+        "gitmesh upgrade",
+    )

@@ -70,5 +70,5 @@ def _check_env_file_value(resolution: Resolution, name: str, text: str) -> None:
         upgrade = raise_release_fix(resolution.mesh.gitmesh, "supply the value again", V0_4)
         raise UnwritableError(
             f"{name}: nodes older than gitmesh {V0_4} reject quotes, backslashes, `$`, ` #` and surrounding "
-            f"spaces in a secret variable\nto use this value, upgrade the nodes, {upgrade.text}"
+            f"spaces in a secret variable\nto use this value, {upgrade.text}"
         ) from None

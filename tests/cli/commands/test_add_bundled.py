@@ -244,7 +244,7 @@ def test_assign_copies_a_module_with_digests_offline(world):
 @pytest.mark.parametrize("release", [FIRST_RELEASE, V0_2])
 def test_add_updates_the_contracts_of_a_released_mesh(release, registry, tmp_path):
     world = unpack(release, tmp_path / "released")
-    assert __version__ in add_json(world, "blog", *ON_ATHENS, code=3)["error"]["command"]
+    assert add_json(world, "blog", *ON_ATHENS, code=3)["error"]["command"] == "gitmesh upgrade"
     upgrade(world)
     registry.push("example/blog:1.0")
     prepare(world, registry)

@@ -225,7 +225,7 @@ def test_provider_change_is_refused_in_older_formats() -> None:
     found, codes = resolve_next(before, old, {APP: PINNED})
     assert codes == {Code.MOVE_UNSAID}
     assert [each.command for each in found.refusals[0].answers] == [
-        "sed -i \"\\$a gitmesh: '0.2.0'\" mesh.yaml",
+        "gitmesh upgrade",
         "gitmesh assign app athens --fresh database",
         "gitmesh pin app@athens database postgres@sparta",
     ]
