@@ -134,3 +134,13 @@ def test_machine_that_drops_the_login_is_not_unreachable() -> None:
         Thread(target=lambda: server.accept()[0].close(), daemon=True).start()
         with pytest.raises(LoginRejectedError):
             run_as_root(Route(f"ssh://127.0.0.1:{server.getsockname()[1]}"), ["true"], options=("-F", "none"))
+
+
+@pytest.mark.parametrize(
+    ("name", "has_port"),
+    [("node:2222", True), ("[2001:db8::1]:22", True), ("2001:db8::22", False), ("node", False)],
+)
+def test_port_in_the_host_name_points_to_the_ssh_configuration(name: str, has_port: bool) -> None:
+    with pytest.raises(UnreachableError) as caught:
+        check_login(Route(f"root@{name}"), 255, f"ssh: Could not resolve hostname {name}".encode())
+    assert ("~/.ssh/config" in caught.value.command) == has_port

@@ -52,6 +52,7 @@ def proxy_instructions(name: str, url: str) -> str:
     lines = [f"Your proxy must serve {name} over HTTPS and forward it to {url}."]
     if _SERVER_ADDRESS in url:
         lines.append(f"{_SERVER_ADDRESS} is Caddy's node in the proxy's network; in Docker, use the gateway.")
+        lines.append("A proxy in podman on that node needs the host network and `behind-proxy: [127.0.0.1]`.")
     certificate = f"Get a certificate: certbot certonly --nginx -d {name}"
     if name != domain:
         certificate = "Get a wildcard certificate, or skip these steps: `gitmesh add` prints them per site."

@@ -44,6 +44,7 @@ _CONNECT_FAILED, _FORWARD_FAILED = "ssh: connect to host ", "open failed: connec
 """The messages for a failed connection to the first hop, and from a jump host to the next."""
 _NO_ANSWER = ("Connection refused", "timed out", "No route to host", "Host is down")
 """The causes that concern the destination, unlike a failed name lookup or a client without IPv6."""
+_PORT_IN_NAME = re.compile(r"Could not resolve hostname (\[\S+\]|[^:\s]+):\d+(: |$)")
 
 
 class SshError(CommandError):
@@ -137,6 +138,8 @@ def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> 
         raise _ProxyClosedError(problem, "the jump host or proxy closed the connection", login)
     if (_FORWARD_FAILED if has_proxy else _CONNECT_FAILED) in reason and reason.endswith(_NO_ANSWER):
         raise HostDownError(problem, reason, login)
+    if _PORT_IN_NAME.search(reason):
+        raise UnreachableError(problem, reason, "omit the port, and set `Port` for the host in ~/.ssh/config")
     raise UnreachableError(problem, reason, login)
 
 

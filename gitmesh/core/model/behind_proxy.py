@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from ipaddress import ip_network
+from ipaddress import ip_interface, ip_network
 
 from msgspec.structs import replace
 
@@ -26,12 +26,16 @@ without it comes from the proxy itself."""
 def range_problem(text: str) -> str | None:
     """Return why `text` cannot be the address range of a proxy, or None."""
     try:
-        network = ip_network(text)
+        given = ip_interface(text)
     except ValueError:
-        network = None
-    if network is None or "%" in text:
+        given = None
+    if given is None or "%" in text:
         return "expected an IP address, or a network such as 172.17.0.0/16"
-    return None if network.prefixlen else "this range would let every client forge its address"
+    if not given.network.prefixlen:
+        return "this range would let every client forge its address"
+    if given.ip != given.network.network_address:
+        return f"write either the address {given.ip} or the network {given.network}"
+    return None
 
 
 def proxy_ranges(mesh: Mesh, assignment: Assignment) -> tuple[str, ...]:

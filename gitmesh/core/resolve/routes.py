@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import cache, partial
+from ipaddress import ip_network
 from itertools import accumulate
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, EDGE_SEAT, HTTP, HTTPS, proxy_ranges, supports_proxy
@@ -15,6 +16,7 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.route import (
     FORWARD_AUTH,
     OPTIONS,
+    PODMAN_POOL,
     has_options,
     implied_requirements,
     sign_in_requirement,
@@ -24,6 +26,8 @@ from gitmesh.core.resolve.choose import ADD_SIGN_ON
 from gitmesh.core.resolve.edge_certificates import certificate_source
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+_PODMAN_DEFAULT_NETWORK = "10.88.0.0/16"
 
 
 def route_options(reader: FieldReader, route: Binding) -> dict[str, Json]:
@@ -142,6 +146,16 @@ def leftover_port_warnings(mesh: Mesh) -> Iterator[Refusal]:
             fix = drop_fix("remove this entry if it was meant for a proxy")
             at = edge.at.child("place", HTTP)
             yield Refusal(Code.PLACE_BAD, f"{edge.id}.{HTTP}", message, at, answers=(fix,))
+
+
+def podman_proxy_warnings(mesh: Mesh) -> Iterator[Refusal]:
+    """Warn about a proxy in podman's address ranges. This is no refusal, because a LAN may use them too."""
+    for index, proxy in enumerate(map(ip_network, mesh.behind_proxy)):
+        if any(proxy.network_address in ip_network(each) for each in (_PODMAN_DEFAULT_NETWORK, PODMAN_POOL)):
+            message = f"{proxy} looks like a podman network, whose connections to Caddy the node rejects"
+            fix = Fix("if the proxy runs in podman, give it the host network and list 127.0.0.1")
+            at = At("mesh.yaml", (BEHIND_PROXY, index))
+            yield Refusal(Code.ROUTE_BAD, at.file, message, at, answers=(fix,))
 
 
 def _option_problems(

@@ -196,11 +196,19 @@ def _unknown_key_refusal(
     if answer is None and close:
         edits = (Respell(str(keys[-1]), close),)
         message, answer = f"unknown key; did you mean `{close}`?", f"write `{close}`"
-    answer = answer or f"use one of the valid keys: {_join_quoted(known)}"
+    answer = answer or f"{_other_file_hint(keys)}use one of the valid keys: {_join_quoted(known)}"
     return replace(
         _schema_refusal(file, keys, message, Fix(answer, edits=edits)),
         root=f"{file} has {keys[-1]}: {answer}",
     )
+
+
+def _other_file_hint(keys: tuple[str | int, ...]) -> str:
+    """Return the start of a fix if an unknown top-level key is a setting of the mesh or of a node."""
+    for kind, file in (("mesh", "mesh.yaml"), ("node", "nodes/NODE.yaml")):
+        if len(keys) == 1 and keys[0] in schema(kind)["properties"]:
+            return f"if you meant the {kind}'s setting, move it to {file}; otherwise "
+    return ""
 
 
 def _is_key_name_error(error: Violation) -> bool:

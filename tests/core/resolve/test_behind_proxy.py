@@ -10,7 +10,7 @@ from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.routes import leftover_port_warnings
+from gitmesh.core.resolve.routes import leftover_port_warnings, podman_proxy_warnings
 from gitmesh.repo.load.mesh_file import check_mesh_file
 from tests.core.resolve.test_routes import base, codes, resolved
 
@@ -76,3 +76,22 @@ def test_port_left_over_from_the_proxy_gets_a_warning() -> None:
 def test_certificates_belong_to_the_proxy() -> None:
     assert not codes(resolved({"aliases": ["*.app.example.org"]}, behind()))
     assert Code.ROUTE_BAD in codes(resolved({"certificate": "own"}, behind()))
+
+
+@pytest.mark.parametrize(
+    ("text", "network"), [("172.18.0.1/16", "172.18.0.0/16"), ("fd00::1/64", "fd00::/64")]
+)
+def test_interface_address_is_refused_with_its_network(text: str, network: str) -> None:
+    (refusal,) = check_mesh_file({"behind-proxy": [text]})
+    assert network in refusal.message
+
+
+def test_older_mesh_is_told_to_upgrade() -> None:
+    older = {"mesh.yaml": behind()["mesh.yaml"].replace("0.4.0", "0.3.0")}
+    (refusal,) = resolved({}, older).refusals
+    assert refusal.answers[0].command == "gitmesh upgrade"
+
+
+def test_proxy_in_a_podman_network_gets_a_warning() -> None:
+    mesh = resolved({}, behind("10.0.0.0/8, 10.88.0.0/16, 10.89.3.2, '::1'")).mesh
+    assert [each.at.keys[-1] for each in podman_proxy_warnings(mesh)] == [1, 2]

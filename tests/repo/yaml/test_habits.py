@@ -51,3 +51,16 @@ def test_wrong_value_syntax_gets_specific_fix(said: str, place: str, answer: str
 def test_container_hint_is_not_used_at_top_level() -> None:
     ((_, ways),) = answers("module: app\nvolumes: {}\n")
     assert ways[0].startswith("use one of the valid keys: `module`")
+
+
+@pytest.mark.parametrize(
+    ("kind", "key", "file"),
+    [
+        ("mesh", "ipv6", "nodes/NODE.yaml"),
+        ("node", "behind-proxy", "mesh.yaml"),
+        ("assignment", "timezone", "mesh.yaml"),
+    ],
+)
+def test_key_in_the_wrong_file_names_the_right_one(kind: str, key: str, file: str) -> None:
+    (refusal,) = (each for each in check(kind, "file.yaml", {key: True}) if each.at.keys == (key,))
+    assert file in refusal.answers[0].text
