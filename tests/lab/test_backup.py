@@ -141,7 +141,8 @@ def test_the_application_resumes_if_the_backup_dies_or_hangs(house: LabMesh, sig
         f"kill -{signal} $!; while {paused}; do sleep 1; done; kill -CONT $!; ! wait $!"
     )
     house.lab["athens"].run("sh", "-c", script, within=300)
-    assert state(house) == before
+    # The node's own retry is already due, and may have paused the application again.
+    house.until("the same process runs", lambda: state(house) == before)
     house.sh("gitmesh backup run notes")
     house.until("status is clean", lambda: APP not in house.causes())
     assert "unhealthy" not in house.lab["athens"].shell("journalctl -t gitmesh -o cat")
