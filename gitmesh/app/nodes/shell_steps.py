@@ -15,7 +15,7 @@ from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.ssh import run_as_root
 
 _EXPORT_PATH = "export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_ERROR_TAIL_LINES = 15
+_ERROR_TAIL_LINES = 25
 
 
 class ShellStep(Struct, frozen=True):
