@@ -257,7 +257,7 @@ def test_second_node_with_podman_5_sees_the_ipv6_client(booted: Lab) -> None:
     second, address = booted[SECOND], ipv6_of(booted, SECOND)
     in_clone(booted, f"gitmesh node add {SECOND} --on admin@{JUMP} --yes")
     in_clone(booted, f"gitmesh add gitea --node {SECOND} --yes")
-    second.shell("ip -6 route flush default && systemctl restart systemd-networkd")
+    second.shell("ip -6 route del default && systemctl restart systemd-networkd")
     await_git_ssh(booted, SECOND)
     inside = "nsenter --net --target=$(podman inspect -f {{.State.Pid}} example.gitea.gitea)"
     connect = f"exec 3< /dev/tcp/{address}/{git_ssh_port(second)} && head -n 1 <&3"
