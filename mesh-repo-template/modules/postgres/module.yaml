@@ -25,7 +25,7 @@ containers:
       /var/lib/postgresql/data: data
     publish: [sql]
     # Check over TCP: the image's temporary initialisation server also responds on the socket.
-    health: {command: [pg_isready, -h, 127.0.0.1, -U, postgres], within: 60s}
+    health: {command: [pg_isready, -h, 127.0.0.1, -U, postgres], within: 5m}
 provides:
   postgres-database:
     # Extensions included in the image. gitmesh refuses a consumer that requests any other extension.
