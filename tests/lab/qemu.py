@@ -35,8 +35,11 @@ rm -rf "$root.new"
 mmdebstrap --quiet --variant=minbase --include="$packages" trixie "$root.new" "$sources"
 mv "$root.new" "$root"
 """
-# Without norandmaps, QEMU translates shared libraries again for every process.
-_KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off norandmaps tsc=reliable"
+_KERNEL_OPTIONS = (
+    "root=/dev/vda rw console=ttyS0 net.ifnames=0 tsc=reliable "
+    # Hardening is expensive to emulate. With random addresses, QEMU cannot reuse translated libraries.
+    "norandmaps mitigations=off init_on_alloc=0 hardened_usercopy=off randomize_kstack_offset=off"
+)
 _NETWORK = f"[Match]\nName=eth0\n[Network]\nAddress={{address}}/24\nGateway={WORLD}.1\n"
 _REPLACE_LINK = """\
 set -e
@@ -66,9 +69,9 @@ def move_to_qemu(booted: Lab, name: str, memory_mib: int) -> None:
 
     machine.write("etc/systemd/network/lab.network", _NETWORK.format(address=address))
     machine.run("systemctl", "enable", "systemd-networkd")
-    machine.run("rm", "/etc/containers/containers.conf")  # the workarounds for systemd-nspawn
     machine.cut_power()
-    shutil.copytree(machine.home / ".ssh", machine.files / "root/.ssh", dirs_exist_ok=True)
+    enclosure.run("mount", "--bind", str(machine.home), f"{root}/root")
+    enclosure.run("mount", "--bind", f"{machine.folder}/containers", f"{root}/var/lib/containers")
     enclosure.run("mkfs.ext4", "-q", "-d", str(root), str(disk), "6G", within=600)
 
     enclosure.run("sh", "-c", _REPLACE_LINK, "sh", name)

@@ -1,7 +1,7 @@
 """Run the quick start on a small, slow Debian 13 server that has its own kernel.
 
-System packages and gitmesh are installed before emulation begins, and `start` does the rest. No timeout of
-gitmesh is raised. This is one test, because `./dev soak` spreads the tests of a file over several processes.
+Packages, gitmesh and images are installed before emulation begins, and `start` does the rest with the usual
+timeouts. This is one test, because `./dev soak` spreads the tests of a file over several processes.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import pytest
 from gitmesh.host.node.wireguard import INTERFACE
 from tests.lab.lab import Lab
 from tests.lab.qemu import debian_with_kernel, move_to_qemu
+from tests.lab.registry import REGISTRY_ADDRESS
 from tests.lab.test_quick_start import (
     ADD,
     LAPTOP,
@@ -51,6 +52,9 @@ for step in installation_steps(Survey(Route(sys.argv[1]), facts={})):
 def booted(tmp_path: Path) -> Iterator[Lab]:
     with boot_machines(tmp_path / "machines", first=debian_with_kernel()) as made:
         made[LAPTOP].run(sys.executable, "-c", _INSTALL_GITMESH, f"root@{made.addresses[SERVER]}", within=600)
+        made[SERVER].run("rm", "/etc/containers/containers.conf")  # the workarounds for systemd-nspawn
+        images = made[LAPTOP].shell(f"grep -rho '{REGISTRY_ADDRESS}/[^ ]*' ~/modules").split()
+        made[SERVER].run("podman", "pull", *images, within=600)
         move_to_qemu(made, SERVER, MEMORY_MIB)
         yield made
 
