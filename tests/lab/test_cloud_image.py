@@ -261,7 +261,8 @@ def test_second_node_with_podman_5_sees_the_ipv6_client(booted: Lab) -> None:
     await_git_ssh(booted, SECOND)
     inside = "nsenter --net --target=$(podman inspect -f {{.State.Pid}} example.gitea.gitea)"
     connect = f"exec 3< /dev/tcp/{address}/{git_ssh_port(second)} && head -n 1 <&3"
-    output = in_clone(booted, f"{connect} && ssh root@{JUMP} '{inside} ss -tn'")
+    # As the last command, ssh would replace the shell and close the connection.
+    output = in_clone(booted, f"{connect} && ssh root@{JUMP} '{inside} ss -tn' && exec 3<&-")
     assert output.startswith("SSH-2.0") and f"[{CLIENT}]" in output
 
 
