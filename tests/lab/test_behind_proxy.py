@@ -168,7 +168,7 @@ def test_proxy_on_another_machine(booted: Lab) -> None:
 
 def test_removing_the_setting_too_early_is_rolled_back(booted: Lab) -> None:
     assert deploy(booted, f"{set_proxy('')} && sed -i '/http: {PORT}/d' assignments/{SERVER}/caddy.yaml") != 0
-    in_clone(booted, AWAIT_SITE)  # the rollback follows Caddy's health timeout
+    in_clone(booted, AWAIT_SITE)
     run_on_laptop(booted, "cd example && gitmesh sync", check=False)
     status = json.loads(in_clone(booted, "gitmesh status --format json 2> /dev/null || true"))
     assert "rolled-back" in [each["reason"] for each in status["causes"]]

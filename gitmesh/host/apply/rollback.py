@@ -397,7 +397,7 @@ def _can_roll_back(
 
 def _with_early_failure(runtime: Runtime, filled: FilledAssignment, sample: HealthSample) -> HealthSample:
     """Return a sample that fails before its health timeout if the container cannot start or keeps exiting."""
-    if sample.health.reason is Reason.START_FAILED:
+    if sample.health.reason in (Reason.START_FAILED, Reason.PORT_TAKEN):
         sample = replace(sample, within=min(sample.within, START_RETRY_SECONDS))
     with suppress(ContainerError):  # the timeout still applies
         return replace(sample, restarts=runtime.restart_times(filled, sample.container))

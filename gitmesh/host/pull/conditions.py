@@ -143,8 +143,8 @@ def _health_condition(id_: str, sample: HealthSample, summary: ApplySummary, *, 
     message = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
         reason, f"{_phrase_for_reason(reason)}: {why}"
     )
-    if reason is Reason.CONTAINER_ENDED and id_ in summary.revertible:
-        reason = Reason.STARTING  # the rollback ends this wait, which can outlast a crash's grace period
+    if reason in (Reason.CONTAINER_ENDED, Reason.PORT_TAKEN) and id_ in summary.revertible:
+        reason = Reason.STARTING  # the rollback ends this wait, which can outlast the reason's grace period
     severity = Severity.FAILED if timed_out and reason not in IN_PROGRESS_REASONS else Severity.WAITING
     return Condition(id_, reason, f"{prefix}{message}", severity, since, lines=health.lines)
 

@@ -487,9 +487,12 @@ def test_failing_init_job_keeps_an_image_that_may_have_migrated_data(node: Rollb
     assert not node.settle(2, upgraded, 160).failing[0].rolled_back
 
 
-def test_container_that_cannot_be_created_is_rolled_back_early(node: RollbackNode) -> None:
+@pytest.mark.parametrize("reason", [Reason.START_FAILED, Reason.PORT_TAKEN])
+def test_container_that_cannot_be_created_is_rolled_back_early(node: RollbackNode, reason: Reason) -> None:
     deploy_crashing(node, SECOND)
-    node.runtime.symptom, node.runtime.restarts = replace(EXITED, reason=Reason.START_FAILED), ()
+    node.runtime.symptom, node.runtime.restarts = replace(EXITED, reason=reason), ()
+    (retrying,) = apply_conditions(SECOND, node.settle(2, SECOND, 114))
+    assert escalate_overdue(retrying.condition, 114).severity is Severity.WAITING, "sync and pulls continue"
     assert node.settle(2, SECOND, 115).failing[0].rolled_back
 
 
