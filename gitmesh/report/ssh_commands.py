@@ -19,6 +19,8 @@ Ssh = Callable[[str], str]
 SUDO_SHELL = " sudo sh -c"
 """The end of an ssh prefix that logs in as another user than root."""
 _SSH_TO_NODE = re.compile(r'\bssh root@([a-z0-9-]+) ("(?:[^"\\]|\\.)*")')
+_QUOTED_PLAIN_WORDS = re.compile(r"'(\w[\w @:./-]*)'", re.ASCII)
+_SPECIAL_IN_DOUBLE_QUOTES = frozenset('"$`\\!')
 # Extended attributes include ACLs with numeric user IDs, whereas --acls uses names.
 _TAR_PRESERVE_OPTIONS = '--numeric-owner --xattrs "--xattrs-include=*"'
 
@@ -58,7 +60,13 @@ def _wrap_guarded_command(found: re.Match[str], node: str, ssh: Ssh) -> str:
 
 def _prefixed(prefix: str, quoted: str) -> str:
     """Append a quoted script. Before sudo starts its shell, the login shell removes one level of quotes."""
-    return f"{prefix} {shlex.quote(quoted) if prefix.endswith(SUDO_SHELL) else quoted}"
+    if not prefix.endswith(SUDO_SHELL):
+        return f"{prefix} {quoted}"
+    if plain := _QUOTED_PLAIN_WORDS.fullmatch(quoted):
+        return f"{prefix.removesuffix(SUDO_SHELL)} sudo {plain[1]}"
+    if _SPECIAL_IN_DOUBLE_QUOTES.isdisjoint(quoted):
+        return f'{prefix} "{quoted}"'
+    return f"{prefix} {shlex.quote(quoted)}"
 
 
 def _parse_rsync(command: str) -> tuple[str, str, str] | None:

@@ -142,3 +142,16 @@ def test_hint_uses_ssh_unless_node_is_local() -> None:
     assert hint_with_ssh(hint, lambda _: "sh -c") == f"{hint.command}  # as root on sparta, {hint.remark}"
     recover = Hint("gitmesh vault recover --key RECOVERY.age", "delphi", needs_key_file=True)
     assert hint_with_ssh(recover, by_address).endswith("to connect: ssh root@delphi.example.org")
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("gitmesh pull --retry", "gitmesh pull --retry"),
+        ("cd /srv && ls *", """sh -c "'cd /srv && ls *'\""""),
+        ("A=b env", """sh -c "'A=b env'\""""),
+    ],
+)
+def test_sudo_hint_has_no_needless_quotes(command: str, expected: str) -> None:
+    hint = hint_with_ssh(Hint(command, "sparta"), lambda node: f"ssh {node} sudo sh -c")
+    assert hint == f"ssh sparta sudo {expected}"
