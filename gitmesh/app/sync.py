@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from enum import StrEnum
 from pathlib import Path
@@ -11,18 +12,23 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.mesh_status import open_readable
 from gitmesh.app.nodes.pinned_tags import with_pinned_tags
+from gitmesh.app.nodes.site import Site
 from gitmesh.app.nodes.sync_rounds import Round, is_deployed, sync_rounds
 from gitmesh.app.status import expiry_error, filter_status, status_errors
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.edited_tags import describe_edited_tag
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
+from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.model.condition import MAIN, Reason, Severity
 from gitmesh.core.model.ids import module_of
+from gitmesh.repo.git.run import RepoError
 from gitmesh.report.causes import fold_causes, subject_node
 from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.safe import safe
-from gitmesh.report.status import MeshStatus
+from gitmesh.report.status import APPLIED, MeshStatus
+
+_PARALLEL_REQUESTS = 16
 
 
 class Outcome(StrEnum):
@@ -90,6 +96,28 @@ def outcome_of(round_: Round) -> Outcome | None:
     return Outcome.INCOMPLETE if conditions else Outcome.HEALTHY
 
 
+def unreachable_sites(repo: Path | None, status: MeshStatus) -> dict[str, str]:
+    """Request the sites behind the operator's proxy, which no node checks. Return errors by assignment.
+
+    They do not fail the sync: the proxy may have its own login page, or be closed to this machine.
+    """
+    try:
+        deployed = open_mesh(repo, status.commit)
+    except RepoError:  # the clone could not fetch that commit
+        deployed = open_readable(repo)
+    if not deployed.mesh.behind_proxy:
+        return {}
+    resolution, _ = deployed.resolve()
+    running = {id_ for node in status.nodes for id_, state in node.assignments.items() if state == APPLIED}
+    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+        visits = {}
+        for id_ in sorted(running & resolution.mesh.assignments.keys()):
+            if (site := Site.of(resolution, id_)) and site.edge_url:
+                visits[id_] = pool.submit(site.visit)
+    probes = {id_: visit.result() for id_, visit in visits.items()}
+    return {id_: error for id_, probe in probes.items() if (error := probe.problem or probe.unforwarded)}
+
+
 def _warn_about_edited_tags(status: MeshStatus, checkout: Checkout) -> None:
     services = with_pinned_tags(status, checkout).services
     by_module = {module_of(id_): facts for id_, facts in services.items()}
@@ -111,6 +139,8 @@ def _check_pushed(folder: Path) -> None:
 
 def _unpushed_error(folder: Path) -> CommandError:
     """Return an error that suggests a push only if origin is likely to accept it."""
+    if reviewed_forge(folder):
+        return CommandError("main has commits that are not on the forge", MOVE_TO_BRANCH)
     head, push = open_mesh(folder, "HEAD").fetched(), "git push && gitmesh sync"
     if git_output(folder, "rev-list", "-1", "HEAD..origin/main", "--"):
         return CommandError("main has unpushed commits and is behind origin", f"git pull --rebase && {push}")

@@ -14,6 +14,9 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.repo.yaml.document import read
 
+MOVE_TO_BRANCH = "git switch -c BRANCH && git branch -f main origin/main  # for a pull request"
+"""The fix for local commits on main, which a forge would reject."""
+
 
 def reviewed_forge(folder: Path) -> ForgeLocation | None:
     """Return the `forge` of mesh.yaml on origin's main, or None if it has no valid one.

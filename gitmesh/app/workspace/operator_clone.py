@@ -14,7 +14,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.local_git import clone_origin_url
-from gitmesh.app.workspace.mesh_forge import reviewed_forge
+from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.repo.git.run import without_credentials
 
 PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
@@ -43,8 +43,7 @@ class OperatorClone(Struct, frozen=True):
         ahead = self.unpushed()
         if others := [each for each in ahead if not each.startswith(own_subjects)]:
             listed = "".join(f"\n  {each}" for each in others)
-            to_branch = "git switch -c BRANCH && git branch -f main origin/main  # for a pull request"
-            fix = to_branch if reviewed_forge(self.folder) else "git push"
+            fix = MOVE_TO_BRANCH if reviewed_forge(self.folder) else "git push"
             raise CommandError(f"main has unrelated commits that are not pushed yet:{listed}", fix)
         if not self.git("rev-list", "-1", "HEAD..origin/main"):
             return False

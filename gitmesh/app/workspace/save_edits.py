@@ -19,7 +19,9 @@ from gitmesh.app.signals import handling_signals
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import stage_command, with_history
+from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.plaintext_passwords import AS_HANDED, plaintext_password_warnings
+from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
@@ -118,7 +120,16 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     """Return the "next:" line after an edit. It adds new files, which `git diff` and `commit -a` skip."""
     added = [path for path, action in actions if action == "added"]
     review = f"{stage_command(after, added)}, git diff --staged" if added else "git diff"
-    return safe(f"next: {review}, gitmesh check, git commit -a, git push && gitmesh sync")
+    return safe(f"next: {review}, gitmesh check, {publish_steps(after)}")
+
+
+def publish_steps(checkout: Checkout) -> str:
+    """Return the steps that commit an edit and get it to main, which a forge protects from pushes."""
+    if not checkout.mesh.forge:
+        return "git commit -a, git push && gitmesh sync"
+    steps = "git commit -a, git push -u origin HEAD, then open a pull request"
+    is_on_main = git_output(checkout.folder, "branch", "--show-current") == MAIN
+    return f"git switch -c BRANCH, {steps}" if is_on_main else steps
 
 
 @contextmanager

@@ -21,7 +21,7 @@ from gitmesh.app.image_updates import (
     updated_definitions,
 )
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
-from gitmesh.app.workspace.save_edits import write_changes
+from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import print_commit_hint
@@ -145,7 +145,7 @@ def _report_lookups(
             click.echo(f"wrote {path}")
         if changes:
             click.echo(f"\n{_render_outcome(before, after)}", nl=False)
-            print_commit_hint("next: git diff, gitmesh check, git commit -a, git push && gitmesh sync")
+            print_commit_hint(next_step(after, ()))
         else:
             report_unreadable_files(after)
     if found.errors:

@@ -36,6 +36,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.pull_requests import propose
+from gitmesh.app.workspace.save_edits import publish_steps
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node
@@ -244,7 +245,7 @@ def accept(
             "and write to the mailbox:"
         )
         click.echo(f"  {keys.git}")
-    print_commit_hint("next: commit this change, then git push && gitmesh sync")
+    print_commit_hint(f"next: git add {file.path}, {publish_steps(checkout)}")
 
 
 def _read_enrolment_file(path: Path) -> bytes:
@@ -408,7 +409,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
         _issue_and_print_token(checkout, file, token_file)
     else:
         _enrol_machine(checkout, file, host, yes=False)
-        print_commit_hint("next: commit this change, then git push && gitmesh sync")
+        print_commit_hint(f"next: git add {file.path}, {publish_steps(checkout)}")
     _update_forge(checkout, name)
     to_stderr = host is None and token_file is None  # standard output has the token
     if checkout.mesh.nodes[name].state != "revoked":

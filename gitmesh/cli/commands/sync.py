@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from time import monotonic
@@ -45,7 +45,7 @@ def sync(names: Sequence[str], wait: int, repo: Path | None, form: str) -> None:
     verification, and otherwise 1.
     """
     from gitmesh.app.nodes.access import ssh_prefix_lookup
-    from gitmesh.app.sync import Outcome, sync_mesh
+    from gitmesh.app.sync import Outcome, sync_mesh, unreachable_sites
     from gitmesh.report.overview import Overview, as_json, render
 
     began = monotonic()
@@ -63,12 +63,24 @@ def sync(names: Sequence[str], wait: int, repo: Path | None, form: str) -> None:
     overview = Overview.of(last.status)
     if names:
         overview = Overview(overview.about(names).status, last.causes, narrowed=True)
+    with report_errors_as(form):
+        sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
     if form == "json":
         document = {"v": 1, "result": outcome, "unreachable": last.unreachable, "status": as_json(overview)}
-        click.echo(json.dumps(document))
+        click.echo(json.dumps({**document, "unreachable_sites": sites}))
     else:
         click.echo(render(overview, ssh_prefix_lookup(repo)))
         for node, error in sorted(last.unreachable.items()):
             click.echo(safe(f"unreachable: {node}: {error}"))
-        click.echo(_VERDICTS[outcome])
+        click.echo(_describe_unreachable(sites) if sites else _VERDICTS[outcome])
     sys.exit({Outcome.HEALTHY: 0, Outcome.REFUSED: 3}.get(outcome, 1))
+
+
+def _describe_unreachable(sites: Mapping[str, str]) -> str:
+    module, _, node = min(sites).partition("@")
+    lines = (
+        *(f"warning: {error}" for error in sites.values()),
+        "main is deployed, but not every site responds through your proxy",
+        f"  try: gitmesh add {module} --node {node}  # checks again, and explains the proxy's setup",
+    )
+    return "\n".join(map(safe, lines))

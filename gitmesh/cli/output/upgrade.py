@@ -31,7 +31,7 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
             for line in (*obstacle.problem.splitlines(), f"try: {obstacle.fix}"):
                 yield f"    {line}"
     if plan.files:
-        yield f"Once all nodes are ready, commit and push {join_with_and(plan.files)}."
+        yield f"Once all nodes are ready, commit {join_with_and(plan.files)}."
     if "mesh.yaml" in plan.files:
         yield ""
         yield "First upgrade every other machine that runs gitmesh, above all the one that sends alerts with"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 from typing import Any
 from unittest.mock import Mock
 
@@ -149,3 +150,32 @@ def test_edited_tag_is_reported_until_the_digest_changes(mesh: World, release: s
     mesh.commit_push()
     mesh.deploy()
     assert version() == "1.77.6"
+
+
+def test_sites_are_requested_through_the_proxy(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket, "create_connection", Mock(side_effect=ConnectionRefusedError))
+    mesh.write("modules/notes/module.yaml", f"{NOTES}    http: 8080\n")
+    for node in ("athens", "sparta"):
+        mesh.write(f"assignments/{node}/notes.yaml", f"values: {{web.name: {node}.example.org}}\n")
+    mesh.commit_push()
+    assert not sync(mesh, "notes@athens", code=0)["unreachable_sites"]
+
+    mesh.edit("mesh.yaml", ["behind-proxy"], ["127.0.0.1"])
+    mesh.commit_push()
+    git(mesh.mesh, "reset", "-q", "--hard", "HEAD~")  # as after a merge on the forge
+    assert list(sync(mesh, "notes@athens", code=0)["unreachable_sites"]) == ["notes@athens"]
+    assert "gitmesh add notes --node athens" in gitmesh("sync", "notes@athens", "--repo", mesh.mesh).stdout
+
+
+def test_hints_on_a_forge_do_not_push_to_main(mesh: World) -> None:
+    def edit(name: str) -> str:
+        return gitmesh("set", "gitea", "web.name", name, "--repo", mesh.mesh).stdout
+
+    mesh.edit("mesh.yaml", ["forge"], {"kind": "gitea", "url": "https://forge.example.org/acme/mesh"})
+    mesh.commit_push()
+    assert "git switch -c" in edit("a.example.org")
+    git(mesh.mesh, "commit", "-qam", "Rename")
+    assert sync(mesh, code=1)["error"]["command"].startswith("git switch -c")
+    git(mesh.mesh, "switch", "-qc", "rename")
+    on_branch = edit("b.example.org")
+    assert "git push -u origin HEAD" in on_branch and "git switch" not in on_branch
