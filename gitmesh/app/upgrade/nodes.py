@@ -80,11 +80,13 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> Inspected
     try:
         survey = Survey.of(route, extra_facts)
     except CommandError as error:
+        readiness = Readiness.UNREACHABLE
         fix = error.command or route.command_line
         if isinstance(error, LoginRejectedError):  # only the clone that installed a node knows its user
+            readiness = Readiness.BLOCKED
             fix += f"  # or add `Host {name}` with its HostName and User to ~/.ssh/config"
         obstacle = Obstacle(error.message, fix)
-        return InspectedNode(name, Readiness.UNREACHABLE, health.version, obstacles=(obstacle,))
+        return InspectedNode(name, readiness, health.version, obstacles=(obstacle,))
 
     if obstacles := tuple(_find_obstacles(checkout, name, survey, health)):
         return InspectedNode(name, Readiness.BLOCKED, health.version, obstacles=obstacles)

@@ -13,7 +13,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes.access import Route
 from gitmesh.app.nodes.install import Survey
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh import UnreachableError
+from gitmesh.app.nodes.ssh import LoginRejectedError, UnreachableError
 from gitmesh.app.upgrade import nodes
 from gitmesh.host.pull import node_documents
 from tests.cli.mesh_setup import gitmesh
@@ -86,6 +86,15 @@ def test_foreign_machine_or_installation_is_not_touched(old: OldMesh, fact: str)
     old.facts["athens"][fact] = ["other"]
     (node,) = old.upgrade("athens", "--yes", code=1)["nodes"]
     assert (node["state"], old.installed) == ("blocked", [])
+
+
+def test_rejected_login_is_not_called_unreachable(old: OldMesh, monkeypatch: pytest.MonkeyPatch) -> None:
+    def reject(route, _):
+        raise LoginRejectedError("cannot log in", "Permission denied", route.command_line)
+
+    monkeypatch.setattr(Survey, "of", reject)
+    (node,) = old.upgrade("athens", "--yes", code=1)["nodes"]
+    assert node["state"] == "blocked"
 
 
 def test_new_failure_stops_before_the_next_node(old: OldMesh) -> None:
