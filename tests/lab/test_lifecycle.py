@@ -188,7 +188,7 @@ def test_mesh_repairs_itself_while_git_is_unreachable(house: LabMesh, site: Site
 @pytest.mark.rule("E4", "G6")
 def test_unhealthy_change_is_rolled_back(house: LabMesh, site: Site) -> None:
     module = "modules/gitea/module.yaml"
-    good = "{http: {port: http, path: /api/healthz}, within: 120s}"
+    good = "{http: {port: http, path: /api/healthz}, within: 10m}"
     house.edit(module, good, "{http: {port: http, path: /api/no/such}, within: 5s}")
     house.deploy("a check that fails")
     house.until("it was put back", lambda: house.stands("gitea@delphi") == "rolled-back")

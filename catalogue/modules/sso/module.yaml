@@ -75,7 +75,7 @@ containers:
           cron.update_checker: {ENABLED: 'false'}
     mounts: {/data: data}
     publish: [http]
-    health: {http: {port: http, path: /api/healthz}, within: 120s}
+    health: {http: {port: http, path: /api/healthz}, within: 10m}
     when:
       smtp:
         files:

@@ -32,7 +32,7 @@ if [ ! -e "$database" ]; then
     # The command line accepts a password only as an argument, which other processes can read.
     token=$("${gitea[@]}" admin user generate-access-token --username admin --scopes all --raw)
     "${gitea[@]}" web &
-    curl --silent --output /dev/null --retry 100 --retry-delay 1 --retry-connrefused http://127.0.0.1:3001
+    curl --silent --output /dev/null --retry 600 --retry-delay 1 --retry-connrefused http://127.0.0.1:3001
     api PATCH admin/users/admin @/run/secrets/admin.json
     api POST orgs '{"username": "group", "visibility": "private"}'
     kill $!

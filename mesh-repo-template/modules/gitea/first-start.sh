@@ -45,11 +45,12 @@ fi
 
 # A job publishes no port. The node's other containers reach this one, with sign-up closed and no known password.
 gitea web &
-trap 'kill $!; wait' EXIT
-# curl's own retries are at least a second apart. If the server never responds, the next request reports it.
-for _ in {1..300}; do
-    if curl --silent --output /dev/null --fail "$server/healthz"; then break; fi
-    sleep 0.2
+# Gitea can hang if it receives SIGTERM while starting.
+trap 'kill -KILL $!; wait' EXIT
+# A slow machine needs minutes, and frequent requests would slow it further. The job's timeout limits the wait.
+until curl --silent --output /dev/null --fail "$server/healthz"; do
+    kill -0 $!
+    if ((SECONDS < 30)); then sleep 0.2; else sleep 3; fi
 done
 password=$(quoted "$(< /run/secrets/admin)")
 curl --silent --show-error --fail --output /dev/null --config - "$server/v1/admin/users/$name" << END

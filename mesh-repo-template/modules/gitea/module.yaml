@@ -63,7 +63,7 @@ containers:
       /var/lib/gitea: data
       /etc/gitea: config
     publish: [http, ssh]
-    health: {http: {port: http, path: /api/healthz}, within: 120s}
+    health: {http: {port: http, path: /api/healthz}, within: 10m}
     when:
       smtp:
         env:

@@ -33,8 +33,13 @@ fi
 
 # Gitea saves a source only if it can download the discovery document.
 gitea web &
+# Gitea can hang if it receives SIGTERM while starting, which takes minutes on a slow machine.
+trap 'kill -KILL $!; wait' EXIT
+until curl --silent --output /dev/null --max-time 10 $discovery; do
+    if ! kill -0 $! || ((SECONDS > 900)); then exit 1; fi
+    sleep 1
+done
 trap 'kill $!; wait' EXIT
-curl --silent --output /dev/null --max-time 10 --retry-max-time 90 --retry 60 --retry-delay 1 --retry-connrefused $discovery
 
 settings+=(--provider=openidConnect "--auto-discover-url=$discovery")
 if [ -n "$id" ]; then
