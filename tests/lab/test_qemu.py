@@ -1,7 +1,7 @@
 """Run the quick start on a small, slow Debian 13 server that has its own kernel.
 
-Packages, gitmesh and images are installed before emulation begins, and `start` does the rest with the usual
-timeouts. This is one test, because `./dev soak` spreads the tests of a file over several processes.
+Packages, gitmesh and images are installed before emulation begins, and `start` does the rest.
+This is one test, because `./dev soak` spreads the tests of a file over several processes.
 """
 
 from __future__ import annotations
@@ -65,7 +65,8 @@ def on_server(booted: Lab, script: str) -> str:
 
 def test_quick_start_with_crun_apparmor_kernel_wireguard_and_little_memory(booted: Lab) -> None:
     run_on_laptop(booted, f"{START} --yes")
-    sign_in(booted, SITE, password_in(run_on_laptop(booted, f"{ADD} --yes").said))
+    added = run_on_laptop(booted, f"{ADD} --yes --wait 40", within=45 * 60)
+    sign_in(booted, SITE, password_in(added.said))
     assert_containers_are_confined(booted)
 
     join = f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]}"

@@ -102,10 +102,10 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         yield made
 
 
-def run_on_laptop(booted: Lab, line: str, check: bool = True) -> CommandResult:
+def run_on_laptop(booted: Lab, line: str, check: bool = True, within: float = 900) -> CommandResult:
     """Run a line on the laptop, which trusts the lab's authority."""
     trust = [f"{each}=/root/authority.crt" for each in ("SSL_CERT_FILE", "CURL_CA_BUNDLE")]
-    return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=900)
+    return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=within)
 
 
 @pytest.mark.integration
