@@ -35,8 +35,8 @@ _OWNER_SETTINGS = (
     ("postgres", "requires", "data", "owner"),
 )
 """The module and keys of each setting that decides who owns a file."""
-_FIRST_PORT = 31000
-"""The start of the template's range of 1,000 ports."""
+_FIRST_PORT = 30000
+"""Below the template's range, where other local meshes would mistake the demo's servers for their own."""
 
 
 class DemoMesh(Struct, frozen=True):
@@ -147,7 +147,7 @@ def reserve_ports() -> Iterator[int]:
                 continue
             yield first
             return
-    raise CommandError("all ports from 2000 to 31999 are in use", "ss -tln")
+    raise CommandError("all ports from 2000 to 30999 are in use", "ss -tln")
 
 
 def _git(where: Path, *arguments: str) -> None:

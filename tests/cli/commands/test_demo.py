@@ -98,6 +98,11 @@ def _processes_in_session(session: int) -> list[Path]:
     return programs
 
 
+def test_demo_leaves_the_default_ports_to_other_local_meshes() -> None:
+    with reserve_ports() as first:
+        assert first + 999 < 31000
+
+
 def test_concurrent_demos_use_different_ports() -> None:
     with reserve_ports() as first, reserve_ports() as second:
         assert first != second
