@@ -295,6 +295,18 @@ def test_doctor_adds_the_missing_ufw_rule(booted: Lab) -> None:
     assert site_status(booted, "-6") == 200
 
 
+def test_upgrade_adds_the_ufw_rule_that_older_nodes_lack(booted: Lab) -> None:
+    def planned_state():
+        plan = in_clone(booted, f"gitmesh upgrade {SERVER} --dry-run --format json 2> /dev/null")
+        return json.loads(plan)["nodes"][0]["state"]
+
+    booted[SERVER].shell("sed -i /podman/d /etc/ufw/after6.rules && ufw reload")
+    assert planned_state() == "outdated"
+    assert not is_open(booted, ipv6_of(booted, SERVER), 443)
+    in_clone(booted, f"gitmesh upgrade {SERVER} --yes")
+    assert (site_status(booted, "-6"), planned_state()) == (200, "current")
+
+
 def test_ipv6_survives_a_reboot(booted: Lab) -> None:
     for name in (SERVER, SECOND):
         reboot(booted, booted[name])

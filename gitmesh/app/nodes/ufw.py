@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.access import Route
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.host.node.firewall import UFW_ALLOW_DNS, Traffic, ufw_allow
 from gitmesh.host.node.wireguard import INTERFACE
 
 UFW_IS_ENABLED = "LC_ALL=C ufw status | grep -qx 'Status: active'"
 """A shell test. ufw's systemd unit is active even if the firewall is disabled, which is Ubuntu's default."""
+UFW_LACKS_IPV6_RULE = (
+    f"grep -qx -- '-A ufw-after-forward {Traffic.INBOUND.value}' /etc/ufw/after.rules"
+    f" && ! grep -q podman /etc/ufw/after6.rules && {UFW_IS_ENABLED}"
+)
+"""A shell test for ufw as configured for gitmesh 0.3.0, which published ports only on IPv4."""
 
 
 def has_ufw(host: str) -> bool:
@@ -33,3 +39,11 @@ def ufw_step(host: str, wireguard_port: int | None) -> ShellStep:
         commands.append(f"ufw allow in on {INTERFACE} to any port {PORTS[0]}:{PORTS[-1]} proto tcp")
         traffic = f"WireGuard, and {traffic}"
     return ShellStep(host, "\n".join([*commands, "ufw reload"]), purpose=f"Allow in ufw: {traffic}.")
+
+
+def ufw_ipv6_step(route: Route) -> ShellStep:
+    """Return the step that adds the IPv6 rule without `ufw reload`, which would briefly drop packets."""
+    # The chain is missing if ufw does not manage IPv6.
+    activate = f"ip6tables --wait -A ufw6-after-forward {Traffic.INBOUND.value} || true"
+    save = ufw_allow(ipv6=True)[Traffic.INBOUND]
+    return ShellStep(route, f"{activate}\n{save}", purpose="Extend ufw's rule for published ports to IPv6.")

@@ -18,6 +18,7 @@ from gitmesh.app.nodes.preflight import bare_repo
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.nodes.ssh import LoginRejectedError
 from gitmesh.app.nodes.start_steps import SSH_CONFIG, hook_steps
+from gitmesh.app.nodes.ufw import UFW_LACKS_IPV6_RULE, ufw_ipv6_step
 from gitmesh.app.nodes.waker import START_NEW_PULL
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
@@ -56,6 +57,10 @@ class InspectedNode(Struct, frozen=True):
     survey: Survey | None = None
     obstacles: tuple[Obstacle, ...] = ()
 
+    @property
+    def needs_ufw_rule(self) -> bool:
+        return bool(self.survey and self.survey.one("ufw-ipv6"))
+
 
 def fetch_health(checkout: Checkout) -> dict[str, NodeHealth]:
     """Return the health of each deployed node. Raises like `collect_status`."""
@@ -76,6 +81,7 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> Inspected
         f"grep -qs '^releases:' /{SETTINGS_FILE} && echo 'releases automatic'\n"
         # Only `start` writes this file. A repository that was set up manually may have custom hooks.
         f"test -e {SSH_CONFIG} && test -d {bare_repo(checkout.mesh.name)} && echo 'hooks installed'\n"
+        f"{UFW_LACKS_IPV6_RULE} && echo 'ufw-ipv6 missing'\n"
     )
     try:
         survey = Survey.of(route, extra_facts)
@@ -91,7 +97,8 @@ def inspect_node(checkout: Checkout, name: str, health: NodeHealth) -> Inspected
     if obstacles := tuple(_find_obstacles(checkout, name, survey, health)):
         return InspectedNode(name, Readiness.BLOCKED, health.version, obstacles=obstacles)
 
-    is_current = health.version == __version__ and not survey.needs_gitmesh() and not survey.needs_apt()
+    needs_changes = survey.needs_gitmesh() or survey.needs_apt() or survey.one("ufw-ipv6")
+    is_current = health.version == __version__ and not needs_changes
     return InspectedNode(
         name, Readiness.CURRENT if is_current else Readiness.OUTDATED, health.version, survey
     )
@@ -156,6 +163,8 @@ def _upgrade_steps(checkout: Checkout, survey: Survey) -> Iterator[ShellStep]:
     # pip outlives an interrupted SSH connection, and holds this lock until it ends.
     yield ShellStep(survey.route, f"flock /{HOME} true", purpose="Wait for any running pull.")
     yield from installation_steps(survey)
+    if survey.one("ufw-ipv6"):
+        yield ufw_ipv6_step(survey.route)
     if survey.one("hooks"):
         yield from hook_steps(survey.route, bare_repo(checkout.mesh.name), "Update the git hooks.")
     yield ShellStep(

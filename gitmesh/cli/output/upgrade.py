@@ -27,6 +27,8 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
         elif node.obstacles and node.name not in plan.left_behind:
             action += ", but its last report has this version"
         yield f"  {node.name:{width}}  {node.version or 'unknown':7}  {action}"
+        if node.needs_ufw_rule:
+            yield "    also extend ufw's rule for podman's published ports to IPv6"
         for obstacle in node.obstacles:
             for line in (*obstacle.problem.splitlines(), f"try: {obstacle.fix}"):
                 yield f"    {line}"
