@@ -59,11 +59,11 @@ class RecipeRunner:
     names: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def begin(cls, folder: Path) -> RecipeRunner:
+    def begin(cls, folder: Path, first_port: int = 1100) -> RecipeRunner:
         """Deploy a mesh with approval by merge, and generate the operators' SSH keys."""
         world = World.begin(folder / "world", int(time.time()))
         # Avoid the default port, which a concurrent demo's PostgreSQL may use.
-        world.edit("nodes/sparta.yaml", ["ports"], {"from": 1100, "to": 1199})
+        world.edit("nodes/sparta.yaml", ["ports"], {"from": first_port, "to": first_port + 99})
         world.commit_push("ports that no demo has")
         house = cls(world)
         house._programs()

@@ -39,7 +39,8 @@ REDIS = {
 @pytest.fixture
 def house(tmp_path: Path) -> RecipeRunner:
     """A mesh in which everything runs that can without a backend."""
-    found = RecipeRunner.begin(tmp_path)
+    # Some of these recipes run PostgreSQL, where the nodes of other test files must not sign in.
+    found = RecipeRunner.begin(tmp_path, first_port=1200)
     found.pull(*NODES)
     return found
 
