@@ -300,6 +300,7 @@ def test_upgrade_adds_the_ufw_rule_that_older_nodes_lack(booted: Lab) -> None:
         plan = in_clone(booted, f"gitmesh upgrade {SERVER} --dry-run --format json 2> /dev/null")
         return json.loads(plan)["nodes"][0]["state"]
 
+    in_clone(booted, f"gitmesh upgrade {SERVER} --yes")  # unpinning Gitea changed the wheel
     booted[SERVER].shell("sed -i /podman/d /etc/ufw/after6.rules && ufw reload")
     assert planned_state() == "outdated"
     assert not is_open(booted, ipv6_of(booted, SERVER), 443)

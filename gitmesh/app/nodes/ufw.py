@@ -12,7 +12,8 @@ UFW_IS_ENABLED = "LC_ALL=C ufw status | grep -qx 'Status: active'"
 """A shell test. ufw's systemd unit is active even if the firewall is disabled, which is Ubuntu's default."""
 UFW_LACKS_IPV6_RULE = (
     f"grep -qx -- '-A ufw-after-forward {Traffic.INBOUND.value}' /etc/ufw/after.rules"
-    f" && ! grep -q podman /etc/ufw/after6.rules && {UFW_IS_ENABLED}"
+    " && grep -q '^[*]filter' /etc/ufw/after6.rules && ! grep -q podman /etc/ufw/after6.rules"
+    f" && {UFW_IS_ENABLED}"
 )
 """A shell test for ufw as configured for gitmesh 0.3.0, which published ports only on IPv4."""
 
