@@ -1,0 +1,77 @@
+"""Print the progress and the outcome of a sync."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from time import monotonic
+
+import click
+from msgspec import Struct
+
+from gitmesh.app.nodes.access import ssh_prefix_lookup
+from gitmesh.app.sync import Outcome, sync_mesh, unreachable_sites
+from gitmesh.report.overview import Overview, as_json, render
+from gitmesh.report.safe import safe
+
+_VERDICTS = {
+    "healthy": "main is deployed and healthy",
+    "failed": "sync failed; see the problems above",
+    "refused": "main was refused, so the nodes keep the previous deployment",
+    "awaits-approval": "main is waiting for approval\n  try: gitmesh approve && gitmesh sync",
+    "incomplete": "main is not applied everywhere yet\n  try: gitmesh status --watch",
+    "timed-out": "the wait timed out, and the deployment continues\n  try: gitmesh sync",
+}
+_EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.REFUSED: 3}
+
+
+class SyncOutput(Struct, frozen=True):
+    """The outcome of a sync in each output format. `document` follows schemas/synced.json."""
+
+    text: str
+    document: dict[str, object]
+    exit_code: int
+
+
+def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int) -> SyncOutput:
+    """Deploy main and wait, printing progress to standard error. Raises `CommandError`."""
+    began = monotonic()
+
+    @cache
+    def print_once(line: str) -> None:
+        click.echo(f"{monotonic() - began:4.0f}s  {safe(line)}", err=True)
+
+    try:
+        outcome, last = sync_mesh(repo, names, minutes, print_once)
+    except KeyboardInterrupt:
+        click.echo("\nthe deployment continues\nto resume waiting: gitmesh sync", err=True)
+        raise
+
+    overview = Overview.of(last.status)
+    if names:
+        overview = Overview(overview.about(names).status, last.causes, narrowed=True)
+    sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
+    lines = [
+        render(overview, ssh_prefix_lookup(repo)),
+        *(safe(f"unreachable: {node}: {error}") for node, error in sorted(last.unreachable.items())),
+        _describe_unreachable(sites) if sites else _VERDICTS[outcome],
+    ]
+    document = {
+        "v": 1,
+        "result": outcome,
+        "unreachable": last.unreachable,
+        "status": as_json(overview),
+        "unreachable_sites": sites,
+    }
+    return SyncOutput("\n".join(lines), document, _EXIT_CODES.get(outcome, 1))
+
+
+def _describe_unreachable(sites: Mapping[str, str]) -> str:
+    module, _, node = min(sites).partition("@")
+    lines = (
+        *(f"warning: {error}" for error in sites.values()),
+        "main is deployed, but not every site responds through your proxy",
+        f"  try: gitmesh add {module} --node {node}  # checks again, and explains the proxy's setup",
+    )
+    return "\n".join(map(safe, lines))
