@@ -91,7 +91,29 @@ COMMANDS = {
         "help": "gitmesh.cli.commands.help:help_",
     },
 }
-"""Each command's import path, grouped by task in the order of the help."""
+"""Each command's import path, grouped by task in the order of `gitmesh help --all`."""
+
+EVERYDAY = {
+    "start": "Set up a new mesh on a Debian or Ubuntu server.",
+    "add": "Deploy a service, or list the available ones.",
+    "status": "Show the mesh's health, problems and suggested fixes.",
+    "list": "List services with their state, URL and version.",
+    "logs": "Show a service's logs.",
+    "exec": "Open a shell or database client, or run a command.",
+    "set": "Set or remove a service's configuration value.",
+    "hand": "Supply a secret, such as a password or API key.",
+    "image": "Pin and update container images.",
+    "sync": "Deploy main now and wait until it is healthy.",
+    "rollback": "Return a service to its previous configuration.",
+    "stop": "Stop a service, keeping its data.",
+    "resume": "Start a stopped or paused service.",
+    "move": "Move a service to another node, or rename a module.",
+    "remove": "Remove a service from the mesh.",
+    "backup": "Enable, take and list encrypted backups.",
+    "restore": "Restore a service from a backup or a dump.",
+    "node": "Add, rename, pause, replace and revoke nodes.",
+}
+"""The default help, which fits a 24-line terminal. Repeating the summaries avoids importing the commands."""
 
 KEEP_PRIVATE = frozenset(
     (
@@ -156,7 +178,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
 
 
 class Commands(click.Group):
-    """The group of all commands; a command's module is imported when it is used, or for the whole help."""
+    """The group of all commands; a command's module is imported when it is used, or for the full help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_IMPORT_PATHS)
@@ -178,7 +200,7 @@ class Commands(click.Group):
         if name not in _IMPORT_PATHS and not ctx.resilient_parsing and not name.startswith("-"):
             hints = "".join(f"\n{task}: {how}" for task, how in HINTS.get(name, ()))
             hint = hints or did_you_mean(name, list(_IMPORT_PATHS))
-            raise UsageError(f"unknown command `{name}`{hint}", "gitmesh -h")
+            raise UsageError(f"unknown command `{name}`{hint}", "gitmesh help --all")
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -188,6 +210,22 @@ class Commands(click.Group):
                 return super().invoke(ctx)
         except CommandError as error:
             raise CommandFailure(error) from None
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the default help, which lists only the everyday commands."""
+        self.format_usage(ctx, formatter)
+        formatter.write_text(self.get_short_help_str(sys.maxsize))
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_dl(list(EVERYDAY.items()))
+        formatter.write_paragraph()
+        formatter.write_text("Run `gitmesh help COMMAND` for details, or `gitmesh help --all` for the rest.")
+
+    def get_full_help(self, ctx: click.Context) -> str:
+        """Return the help with every command, the global options and the exit codes."""
+        formatter = ctx.make_formatter()
+        super().format_help(ctx, formatter)
+        return formatter.getvalue().rstrip("\n")
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands, grouped by task."""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import inspect
 
+import click
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.main import HINTS, cli
+from gitmesh.cli.main import EVERYDAY, HINTS, cli
 from tests.cli.test_help_examples import TOP_COMMANDS, command_names, find_command
 from tests.docs.test_mentioned_commands import command_error
 from tests.real import PROJECT
@@ -23,11 +24,28 @@ def test_summary_is_complete_on_one_line_at_80_columns(name: str) -> None:
     *parent, last = name.split()
     summary = inspect.cleandoc(find_command(name.split())[0].help or "").partition("\n\n")[0]
     assert len(summary) <= 55 and summary.endswith(".")
-    assert [last, summary] in [line.split(None, 1) for line in gitmesh(*parent, "-h").output.splitlines()]
+    page = gitmesh("help", "--all", *parent).output
+    assert [last, summary] in [line.split(None, 1) for line in page.splitlines()]
+
+
+def test_default_help_fits_one_screen_with_the_prompt() -> None:
+    lines = gitmesh("--help").output.splitlines()
+    assert len(lines) < 24 and max(map(len, lines)) <= 80
+    assert [line.split()[0] for line in lines if line.startswith("  ")] == list(EVERYDAY)
+    assert "gitmesh help --all" in lines[-1]
+
+
+@pytest.mark.parametrize("name", EVERYDAY)
+def test_default_help_repeats_the_summary_of_the_command(name: str) -> None:
+    assert EVERYDAY[name] == find_command([name])[0].get_short_help_str(80)
+
+
+def test_completion_offers_every_command() -> None:
+    assert [each.value for each in cli.shell_complete(click.Context(cli), "")] == TOP_COMMANDS
 
 
 def test_everyday_commands_are_listed_first() -> None:
-    page = gitmesh("--help").output
+    page = gitmesh("help", "--all").output
     positions = [page.index(f"\n  {name}  ") for name in ("start", "status", "assign", "trust", "boot")]
     assert positions == sorted(positions)
 

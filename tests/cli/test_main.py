@@ -42,8 +42,8 @@ def test_every_command_has_help_with_an_example(name: str) -> None:
         assert re.search(rf"^  Example: gitmesh {name}\b", done.output, re.MULTILINE)
 
 
-def test_the_help_lists_every_command() -> None:
-    done = CliRunner().invoke(cli, ["--help"])
+def test_the_full_help_lists_every_command() -> None:
+    done = CliRunner().invoke(cli, ["help", "--all"])
     assert done.exit_code == 0
     for title, commands in COMMANDS.items():
         assert f"{title}:" in done.output
@@ -58,7 +58,7 @@ def test_the_version() -> None:
 def test_an_unknown_command_names_the_nearest() -> None:
     done = run("chekc")
     assert done.returncode == 2
-    assert done.stderr == ("error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh -h\n")
+    assert done.stderr == ("error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh help --all\n")
     assert "gitmesh unassign MODULE NODE" in run("remove").stderr
 
 

@@ -12,7 +12,7 @@ _WIDTH = 88
 
 
 def blocks() -> Iterator[str]:
-    """Yield an index and the help of every command, grouped as in `gitmesh --help`."""
+    """Yield an index and the help of every command, grouped as in `gitmesh help --all`."""
     root = click.Context(cli, info_name="gitmesh", terminal_width=_WIDTH, **cli.context_settings)
     groups = {
         title: [context for name in names for context in _walk(root, name)]

@@ -1,16 +1,18 @@
-"""`gitmesh help COMMAND`: the same page as `gitmesh COMMAND --help`."""
+"""`gitmesh help`: the same page as `gitmesh COMMAND --help`, or the list of all commands."""
 
 from __future__ import annotations
 
 import click
 
 from gitmesh.app.errors import UsageError
+from gitmesh.cli.main import Commands
 
 
 @click.command("help", epilog="Example: gitmesh help node add")
 @click.argument("names", nargs=-1, metavar="[COMMAND]…")
-def help_(names: tuple[str, ...]) -> None:
-    """Show the help for a command."""
+@click.option("--all", "show_all", is_flag=True, help="List every command, grouped by task.")
+def help_(names: tuple[str, ...], show_all: bool) -> None:
+    """Show the help for a command, or list all commands."""
     ctx = click.get_current_context().find_root()
     for name in names:
         if not isinstance(ctx.command, click.Group):
@@ -18,4 +20,7 @@ def help_(names: tuple[str, ...]) -> None:
         _, command, _ = ctx.command.resolve_command(ctx, [name])
         assert command is not None
         ctx = click.Context(command, parent=ctx, info_name=name, **command.context_settings)
-    click.echo(ctx.get_help())
+    if show_all and isinstance(ctx.command, Commands):
+        click.echo(ctx.command.get_full_help(ctx))
+    else:
+        click.echo(ctx.get_help())
