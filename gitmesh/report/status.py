@@ -28,16 +28,20 @@ WAITING = "waiting"
 FAILED = "failed"
 ROLLED_BACK = "rolled-back"
 PAUSED = "paused"
+STOPPED = "stopped"
 STALE = "stale"
 BEHIND = "behind"
 UNKNOWN = "unknown"
-STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STALE, BEHIND, UNKNOWN)
+AT_GOAL = frozenset((APPLIED, STOPPED))
+"""The states in which an assignment is as declared."""
+STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STOPPED, STALE, BEHIND, UNKNOWN)
 """The states of an assignment.
 
 - starting: not healthy yet, but within its timeout.
 - held: waiting for other nodes in a rollout.
 - rolled-back: the newest version failed, and the previous version is running.
 - paused: gitmesh makes no changes on its node.
+- stopped: its node has stopped it because of `stopped: true`.
 - stale: newer documents fail verification on its node, or the node has stopped reporting.
 - behind: its node runs an older declaration.
 - unknown: its node has not reported yet.
