@@ -58,7 +58,7 @@ def test_the_version() -> None:
 def test_an_unknown_command_names_the_nearest() -> None:
     done = run("chekc")
     assert done.returncode == 2
-    assert done.stderr == ("error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh help --all\n")
+    assert done.stderr == "error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh help --all\n"
     assert "gitmesh unassign MODULE NODE" in run("remove").stderr
 
 
