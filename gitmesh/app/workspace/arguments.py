@@ -7,9 +7,11 @@ from collections.abc import Iterable
 from pathlib import PurePosixPath
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
+from gitmesh.app.names import matching_ids, select_id
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.model.route import OPTIONS, has_options, is_certificate_key, with_sign_in
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
@@ -46,24 +48,24 @@ def require_node(mesh: Mesh, name: str) -> Node:
     return mesh.nodes[name]
 
 
-def require_assignment(checkout: Checkout, id_: str) -> Assignment:
-    """Return the assignment `module@node`, or raise UsageError."""
-    mesh = checkout.mesh
-    if id_ in mesh.assignments:
-        return mesh.assignments[id_]
-    module, at, node = id_.partition("@")
-    elsewhere = [each.id for each in checkout.assignments_of(module)]
-    if not at:
-        known = _quote_names(elsewhere)
-        raise UsageError(
-            f"`{id_}` is not an assignment\nuse the form MODULE@NODE{known and f', such as {known}'}"
-        )
-    require_module(mesh, module)
-    check_node_exists(mesh, node)
-    if len(elsewhere) == 1:  # suggesting `assign` would create a second instance
-        raise UsageError(f"`{module}` is not assigned to `{node}`; did you mean `{elsewhere[0]}`?")
-    near = did_you_mean(id_, elsewhere)
-    raise UsageError(f"`{module}` is not assigned to `{node}`{near}", f"gitmesh assign {module} {node}")
+def require_assignment(checkout: Checkout, name: str) -> Assignment:
+    """Return the assignment `NAME[@NODE]`. Raises like `assignment_id`, and CommandError if it is invalid."""
+    id_ = assignment_id(checkout.mesh, name)
+    if id_ not in checkout.mesh.assignments:
+        raise CommandError(f"the assignment {id_} is invalid", "gitmesh check")
+    return checkout.mesh.assignments[id_]
+
+
+def assignment_id(mesh: Mesh, name: str) -> str:
+    """Return the ID of the assignment `NAME[@NODE]`, or raise UsageError with the candidates."""
+    if name in mesh.assignments:
+        return name
+    # Invalid assignments count, so that an error in one file cannot redirect a command to another node.
+    ids = [*mesh.assignments, *(each for each in mesh.broken if "@" in each and "/" not in each)]
+    module = module_of(name)
+    if module in mesh.modules and not matching_ids(module, ids):
+        raise not_found_error(f"`{module}` is not assigned to any node", mesh.broken, f"gitmesh add {name}")
+    return select_id(name, ids, "service", refused=mesh.broken)
 
 
 def lookup_requirement(module: Module, name: str) -> Requirement:
