@@ -86,6 +86,11 @@ class MeshPlan(Struct, frozen=True):
         """Return the IDs of the assignments that have a plan."""
         return frozenset(each.assignment for planned in self.nodes.values() for each in planned)
 
+    @property
+    def affected(self) -> frozenset[str]:
+        """Return the IDs of the assignments that have a plan, or whose route or login changes."""
+        return self.changed | _served_assignments(self.nodes)
+
 
 def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None) -> MeshPlan:
     """Return the plan for deploying `new` over `old`. Neither may have refusals.
@@ -131,9 +136,6 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         if plans
     }
     changed = {each.assignment for plans in nodes.values() for each in plans}
-    # A value that only a provider reads, such as a public name, changes nothing at the consumer.
-    steps = (step for plans in nodes.values() for each in plans for step in each.steps)
-    served = {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
     deployed = deployed or Deployed(_snapshot(old, before_all))
     snapshot = _snapshot(new, new_nodes, deployed)
     dropped = tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys()))
@@ -163,10 +165,16 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         moved=moved,
         dropped=dropped,
         tentative=tuple(_new_allocations(record, new.record)),
-        values=tuple(changed_values(old, new, changed | served)),
+        values=tuple(changed_values(old, new, changed | _served_assignments(nodes))),
         rollout=with_unstaged(rollout, old.mesh, new.mesh, nodes, dropped),
         renamed=renamed,
     )
+
+
+def _served_assignments(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> set[str]:
+    """Return the consumers in providers' plans. A value such as a public name may change nothing else."""
+    steps = (step for plans in nodes.values() for each in plans for step in each.steps)
+    return {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
 
 
 def _affected_parts(old: Resolution, new: Resolution) -> tuple[Resolution, Resolution]:

@@ -6,6 +6,7 @@ import os
 import re
 from pathlib import Path
 
+from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
@@ -39,6 +40,19 @@ def approved_commit(repo: Path, branch: str) -> str | None:
         if done.returncode == 0:
             return _approval_source_commit(done.stdout)
     return None
+
+
+def deployed_commits(clone: Path, branch: str) -> list[str]:
+    """Return the source commits of all fetched deployments, newest first. Raises `DamagedRepoError`.
+
+    Signatures are not verified, so commits that are not on origin's main are left out.
+    """
+    history = ("rev-list", "--first-parent", f"refs/remotes/origin/{branch}", "--", "approval.json")
+    deploys = query_git(clone, *history).stdout.decode().split()
+    on_main = set(query_git(clone, "rev-list", "refs/remotes/origin/main", "--").stdout.decode().split())
+    approvals = files_at(clone, [f"{each}:approval.json" for each in deploys])
+    sources = dict.fromkeys(_approval_source_commit(blob) for blob in approvals if blob)
+    return [each for each in sources if each and each in on_main]
 
 
 def default_base_revision(repo: Path) -> str:
