@@ -1,0 +1,148 @@
+"""Give one service its configuration from an earlier commit, in memory (G6).
+
+Only the module and the keys listed here are restored. Trust roots, node keys, secrets, requests and the state
+of a service or its data therefore never go back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import Changes, edit_errors
+from gitmesh.core.model.mesh import Assignment, Json, Mesh
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.shared_files import changed_modules
+from gitmesh.repo.load.catalogues import FILE as PINS
+from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.repo.yaml.strict import strictly_equal
+
+_Keys = tuple[str, ...]
+_ASSIGNMENT_MAPS = ("values", "pins", "place")
+_ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants")
+_NODE_KEYS = ("labels", "ipv6")
+_MESH_KEYS = ("domain", "timezone", "behind-proxy")
+
+
+def config_paths(mesh: Mesh, service: Assignment) -> list[str]:
+    """Return the files and folders in which a commit can change the service's configuration."""
+    paths = {f"assignments/{service.node}/{service.module}.yaml", service.at.file}
+    paths.add(f"modules/{service.module}")
+    if module := mesh.modules.get(service.module):
+        paths.add(module.at.file.rpartition("/")[0])
+    paths.update(path for path, _ in _shared_settings(mesh, service))
+    return sorted(paths)
+
+
+def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
+    """Return `current` with the service configured as in `earlier`. Raises CommandError."""
+    result = _edited(current, _earlier_assignment(current, earlier, service))
+    trial = _edited(result, _earlier_module(current, earlier, service.module))
+    if service.module in changed_modules(result.mesh, trial.mesh):
+        result = trial
+    for path, keys in _shared_settings(earlier.mesh, service):
+        blob = earlier.files.get(path)
+        if keys:
+            blob = _restore_keys(path, result.files.get(path), blob, [keys])
+        trial = _edited(result, {path: blob})
+        # A shared setting stays if this service ignores it, or if the mesh has come to depend on it.
+        if service_differs(result, trial, service.id) and (result.resolve()[1] or not trial.resolve()[1]):
+            result = trial
+    return result
+
+
+def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
+    """Return whether two versions of the mesh run the service differently, or have different refusals."""
+    if one is other:
+        return False
+    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
+    if old_refusals or new_refusals:
+        return old_refusals != new_refusals
+    return id_ in plan_mesh(before, after).affected
+
+
+def _edited(checkout: Checkout, changes: Changes) -> Checkout:
+    """Apply `changes`. If they change nothing, keep the checkout with its cached resolution."""
+    return checkout.with_files(changes) if checkout.differing(changes) else checkout
+
+
+def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Keys]]:
+    """Yield the file and keys of each shared setting that the service may read. No keys mean the file."""
+    if module := mesh.modules.get(service.module):
+        contracts = {*module.provides, *(each.contract for each in module.requires.values())}
+        for name in sorted(contracts):
+            yield f"contracts/{name}.yaml", ()
+    for key in _NODE_KEYS:
+        yield f"nodes/{service.node}.yaml", (key,)
+    for key in _MESH_KEYS:
+        yield "mesh.yaml", (key,)
+    yield f"values/{service.module}.yaml", ("mesh",)
+    if node := mesh.nodes.get(service.node):
+        for label in node.labels:
+            yield f"values/{service.module}.yaml", ("labels", label)
+
+
+def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignment) -> Changes:
+    """Return the service's assignment or spread file with its earlier settings."""
+    was = earlier.mesh.assignments[service.id]
+    if service.spread and service.spread == was.spread:
+        path = service.at.file
+        new, old = current.files[path], earlier.files[path]
+    else:
+        draft = AssignmentDraft.of(current, service.module, service.node)
+        path, new = draft.path, draft.blob
+        old = AssignmentDraft.of(earlier, service.module, service.node).blob
+    entries: set[_Keys] = {(key,) for key in _ASSIGNMENT_KEYS}
+    for section in _ASSIGNMENT_MAPS:
+        for blob in (new, old):
+            entries.update((section, name) for name in _value_at(path, blob, [section]) or ())
+    # Pins follow a provider that has moved since.
+    entries -= {("pins", name) for name, by in was.pins.items() if by not in current.mesh.assignments}
+    restored = _restore_keys(path, new, old, sorted(entries))
+    if restored == new:
+        return {}
+    if was.spread and not service.spread:
+        assignment = current.with_files({path: restored}).mesh.assignments.get(service.id)
+        from_spread = current.with_files({path: None}).mesh.assignments.get(service.id)
+        if assignment and from_spread == replace(assignment, at=was.at, spread=was.spread):
+            return {path: None}
+    return {path: restored}
+
+
+def _earlier_module(current: Checkout, earlier: Checkout, name: str) -> Changes:
+    """Return a module's earlier files. A vendored one brings its whole catalogue, which has one digest."""
+    changes = _earlier_folder(current, earlier, f"modules/{name}/")
+    for catalogue in earlier.mesh.catalogues:
+        if _earlier_folder(current, earlier, f"catalogue/{catalogue}/modules/{name}/"):
+            changes |= _earlier_folder(current, earlier, f"catalogue/{catalogue}/")
+            pins = changes.get(PINS, current.files.get(PINS))
+            changes[PINS] = _restore_keys(PINS, pins, earlier.files[PINS], [(catalogue,)])
+    return changes
+
+
+def _earlier_folder(current: Checkout, earlier: Checkout, folder: str) -> dict[str, bytes | None]:
+    paths = (path for path in (*current.files, *earlier.files) if path.startswith(folder))
+    return current.differing({path: earlier.files.get(path) for path in paths})
+
+
+def _restore_keys(path: str, blob: bytes | None, old: bytes | None, entries: Iterable[_Keys]) -> bytes | None:
+    """Return `blob` with the values that `old` has at `entries`. None is a missing file."""
+    if blob == old:
+        return blob
+    for keys in entries:
+        value = _value_at(path, old, keys)
+        if not strictly_equal(value, _value_at(path, blob, keys)):
+            with edit_errors(path):
+                blob = drop(blob or b"", keys) if value is None else put(blob or b"", keys, value)
+    return None if old is None and not _value_at(path, blob, ()) else blob
+
+
+def _value_at(path: str, blob: bytes | None, keys: Sequence[str]) -> Json:
+    value, _ = read(path, blob or b"")
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value

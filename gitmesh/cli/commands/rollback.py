@@ -1,0 +1,74 @@
+"""`gitmesh rollback`: return a service to its previous deployed configuration."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import confirm
+from gitmesh.cli.pr_option import pr_option
+from gitmesh.report.safe import safe
+
+if TYPE_CHECKING:
+    from gitmesh.app.workspace.rollback import Rollback
+
+
+@click.command(epilog="Example: gitmesh rollback gitea --sync")
+@click.argument("service", metavar="NAME[@NODE]", shell_complete=completers.assignments)
+@click.option(
+    "--to",
+    metavar="COMMIT",
+    shell_complete=completers.revisions,
+    help="Return to the service's configuration at this commit.",
+)
+@click.option("--yes", is_flag=True, help="Do not ask, even if other services or data are affected.")
+@pr_option
+@repo_option
+@format_option
+def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form: str) -> None:
+    """Return a service to its previous configuration.
+
+    Restores the settings and the module that were deployed before the service's last change, and shows the
+    plan. Changes to other services stay. If a shared file affects them, or the data may not suit the earlier
+    image, the command asks first.
+
+    Data, secret values, moves and stops are never rolled back. To reset the data too, use `gitmesh restore`.
+    """
+    from gitmesh.app.workspace.behind_main import open_to_edit
+    from gitmesh.app.workspace.plan import UnresolvedCommitError
+    from gitmesh.app.workspace.rollback import plan_rollback
+    from gitmesh.cli.output.edits import save_and_print
+    from gitmesh.cli.output.refusals import exit_refused
+
+    with report_errors_as(form):
+        try:
+            planned = plan_rollback(open_to_edit(repo, fetch=True), service, to)
+        except UnresolvedCommitError as refused:
+            exit_refused(refused.refusals, refused.checkout.files, form, "nothing was rolled back")
+        if form == "text":
+            _print_plan(planned)
+        for caution in planned.cautions:
+            click.echo(safe(f"warning: {caution}"), err=True)
+        if planned.cautions and not yes:
+            unanswered = UsageError("nothing was written; to accept the warnings, pass --yes")
+            if not confirm(f"Roll back {planned.service}?", unanswered):
+                raise CommandError("nothing was written")
+        summary = {"to": planned.commit, "others": planned.others, "warnings": planned.cautions}
+        save_and_print(planned.edit, form, {"rollback": summary})
+
+
+def _print_plan(planned: Rollback) -> None:
+    from gitmesh.cli.output.refusals import print_warnings
+    from gitmesh.report.plan import as_text
+
+    change = planned.change
+    click.echo(safe(f"{planned.service} returns to its configuration at {planned.description}"))
+    click.echo(as_text(change.plan, change.base.where, verbose=False))
+    if change.warnings:
+        print_warnings(change.warnings, change.head.files)
