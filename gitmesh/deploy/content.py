@@ -1,21 +1,21 @@
-"""Build a deploy's unsigned files from a resolution, or verify them against an approval."""
+"""Build a deploy's unsigned files from a resolution, or verify them against an approval.
+
+The builders are imported on use, because they need the resolver and `status` only verifies.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from msgspec import Struct, json
 
 from gitmesh.core.data.confirmations import apply_confirmations
-from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.declare.network import build_network
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
 from gitmesh.core.model.network import NETWORK_PATH
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
-from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.slices import build_shards, build_slices
 from gitmesh.repo.git.lazy_files import filter_files
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_files, network_blob
@@ -24,6 +24,9 @@ from gitmesh.trust.documents import Approval, Slice, shard_of
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.parts import DECLARATION, SLICE, Layout, verified_parts
 from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among, verified_network
+
+if TYPE_CHECKING:
+    from gitmesh.core.resolve.resolver import Resolution
 
 RECORD_PATH = "record.json"
 SIGNED_PATHS = ("approval.json", "deploy.json")
@@ -44,6 +47,9 @@ def build_node_files(
     resolution: Resolution, kept: Callable[[str, Layout], Mapping[str, str]] = lambda _node, _layout: {}
 ) -> dict[str, bytes]:
     """Return the nodes' declarations and slices. `kept` gives the digests of a document's reused parts."""
+    from gitmesh.core.declare.declarations import build_declarations
+    from gitmesh.deploy.slices import build_slices
+
     declarations, formats = build_declarations(resolution), resolution.formats
     found: dict[str, bytes] = {}
     for name, declaration in declarations.items():
@@ -58,6 +64,9 @@ def build_shared_files(
     resolution: Resolution, files: Mapping[str, bytes], node_files: Mapping[str, bytes]
 ) -> dict[str, bytes]:
     """Return the network, the shards, the record and main's referenced handed files."""
+    from gitmesh.core.declare.network import build_network
+    from gitmesh.deploy.slices import build_shards
+
     mesh, found = resolution.mesh, {}
     if can_read(resolution.formats, V0_3):
         found[NETWORK_PATH] = network_blob(build_network(mesh))

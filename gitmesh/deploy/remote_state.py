@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from itertools import groupby
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -18,7 +18,6 @@ from gitmesh.core.model.codec import DecodeError, decode_document, encode_docume
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
-from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.deploy.content import approved_record, full_record
 from gitmesh.deploy.irreversible import first_missing_root, has_next_root, missing_root_refusal
 from gitmesh.deploy.publish import FetchedRefs, branch_refs, fetch_deploy_refs, fetch_main, remember_tips
@@ -45,6 +44,9 @@ from gitmesh.trust.succession import (
     root_differences,
 )
 from gitmesh.trust.verify import Bundle, Head, discard_future_times, verify_head, walk_roots
+
+if TYPE_CHECKING:
+    from gitmesh.core.resolve.resolver import Resolution
 
 T = TypeVar("T")
 
@@ -181,6 +183,8 @@ class RemoteState(Struct, frozen=True):
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """Resolve main with `record`. Return the resolution and all refusals. Raises `VerificationError`."""
+        from gitmesh.core.resolve.resolver import resolve  # imported late because `status` rarely resolves
+
         resolution = resolve(self.mesh, self.record)
         return resolution, sort_refusals([*self.tree.refusals, *self.refused, *resolution.refusals])
 

@@ -52,9 +52,10 @@ from gitmesh.repo.git.tree import changed_files
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import HighWaterMark
 from gitmesh.trust.document_bytes import payload_of, sign_document
-from gitmesh.trust.documents import MOVED_REF, Approval, Deploy, Report, Rollout, Root
+from gitmesh.trust.documents import MOVED_REF, Approval, Deploy, Report, Rollout
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.people import People
+from gitmesh.trust.root import merge_approves
 from gitmesh.trust.verify import Head
 
 DEPLOY_LIFE = 14 * 86400
@@ -550,12 +551,6 @@ def _moved_result(remote_state: RemoteState) -> DeployResult:
     )
     seq = remote_state.last.deploy.seq
     return DeployResult(remote_state.commit, seq, (), remote_state.tree.files, held=blocker)
-
-
-def merge_approves(root: Root, controller: str) -> bool:
-    """Return whether the `controller` key (`ed25519:…`) alone meets the approval threshold."""
-    role = root.roles.approver
-    return role.threshold == 1 and controller in role.keys
 
 
 def _is_main_approved(base: ApprovalBase, remote_state: RemoteState, files: Mapping[str, bytes]) -> bool:

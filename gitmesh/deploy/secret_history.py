@@ -29,7 +29,7 @@ from gitmesh.trust.documents import NodeState, Root, SecretKind, shard_of
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.parts import SLICE, join_document, part_digests
-from gitmesh.trust.people import is_person_key
+from gitmesh.trust.people import personal_keys
 
 
 class ReceivedSecret(Struct, frozen=True):
@@ -157,11 +157,6 @@ def _collect_for_person(
     for node in {each.roles.vault.node for each in roots}:
         _collect_secrets([each for each in deploys if each.root in named], found, node, received_secrets)
     return found
-
-
-def personal_keys(root: Root) -> set[str]:
-    """Return the keys in `root` that people hold: their signing keys and the recovery keys."""
-    return {*filter(is_person_key, (*root.roles.root.keys, *root.roles.approver.keys)), *root.recovery.age}
 
 
 class DeployHistory:

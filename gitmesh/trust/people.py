@@ -129,3 +129,13 @@ def display_key(key: str) -> str:
 
 def _stripped_lines(blob: bytes) -> list[str]:
     return [each.strip() for each in blob.decode("utf-8", "replace").splitlines()]
+
+
+def personal_keys(root: Root) -> set[str]:
+    """Return the keys in `root` that people hold: their signing keys and the recovery keys."""
+    return {*filter(is_person_key, (*root.roles.root.keys, *root.roles.approver.keys)), *root.recovery.age}
+
+
+def removed_person_keys(roots: list[Root]) -> set[str]:
+    """Return the operator and recovery keys that appear in `roots` but not in the last of them."""
+    return {key for each in roots for key in personal_keys(each)} - personal_keys(roots[-1])

@@ -153,3 +153,9 @@ def check_roles(root: Root) -> None:
 def is_vault(root: Root, node: str) -> bool:
     """Return whether the trust root places the vault on `node`."""
     return root.roles.vault.node == node
+
+
+def merge_approves(root: Root, controller: str) -> bool:
+    """Return whether the `controller` key (`ed25519:…`) alone meets the approval threshold."""
+    role = root.roles.approver
+    return role.threshold == 1 and controller in role.keys

@@ -30,7 +30,7 @@ from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import WHOLE_REF, shard_of
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.root import pinned_root
+from gitmesh.trust.root import merge_approves, pinned_root
 from gitmesh.trust.verify import Bundle, OwnKeys, verify
 from tests.host.settled_mesh import copy_of
 from tests.real import PROJECT
@@ -583,5 +583,5 @@ def test_the_controller_approves_alone_only_at_threshold_one(world: World) -> No
     root = world.trusted_root()
     (controller,) = root.roles.approver.keys
     two_needed = replace(root.roles, approver=replace(root.roles.approver, threshold=2))
-    assert running.merge_approves(root, controller)
-    assert not running.merge_approves(replace(root, roles=two_needed), controller)
+    assert merge_approves(root, controller)
+    assert not merge_approves(replace(root, roles=two_needed), controller)

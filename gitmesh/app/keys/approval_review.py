@@ -15,7 +15,6 @@ from gitmesh.deploy.agenda import Proposal
 from gitmesh.deploy.blockers import pending_root_in
 from gitmesh.deploy.changes import SensitiveChange, sensitive_changes
 from gitmesh.deploy.remote_state import RemoteState
-from gitmesh.deploy.secret_history import personal_keys
 from gitmesh.repo.git.log import Commit, commits, is_ancestor
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.git.tree import open_tree
@@ -23,7 +22,7 @@ from gitmesh.repo.load.commit import load
 from gitmesh.report.plan import as_text
 from gitmesh.report.safe import safe
 from gitmesh.trust.documents import Root
-from gitmesh.trust.people import People
+from gitmesh.trust.people import People, personal_keys
 from gitmesh.trust.root import open_root
 from gitmesh.trust.succession import root_differences
 

@@ -17,12 +17,11 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.remote_state import RemoteState
-from gitmesh.deploy.secret_history import DeployHistory, SecretHistory, personal_keys
+from gitmesh.deploy.secret_history import DeployHistory, SecretHistory
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.report.wording import join_with_and
-from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.people import People, canonical_key, display_key
+from gitmesh.trust.people import People, canonical_key, display_key, removed_person_keys
 
 
 class ExposureCheck(Struct, frozen=True):
@@ -115,11 +114,6 @@ def status_exposure_warnings(main: RemoteState) -> list[str]:
         *check.leaving_node_warnings(include_manual=False),
     ]
     return list(dict.fromkeys([*warnings, *check.removed_node_warnings(), *check.revoked_node_warnings()]))
-
-
-def removed_person_keys(roots: list[Root]) -> set[str]:
-    """Return the operator and recovery keys that appear in `roots` but not in the last of them."""
-    return {key for each in roots for key in personal_keys(each)} - personal_keys(roots[-1])
 
 
 def approval_exposure_warnings(remote: RemoteState, resolution: Resolution, since: int) -> list[str]:

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.exposure_warnings import key_removal_warnings, removed_person_keys
+from gitmesh.app.keys.exposure_warnings import key_removal_warnings
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.origin import fetch_origin_state
@@ -23,7 +23,7 @@ from gitmesh.report.wording import day_of
 from gitmesh.trust.documents import DeployerRole, Role, Root, VaultRole
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import Signer
-from gitmesh.trust.people import NOBODY, People, is_person_key, new_people_files
+from gitmesh.trust.people import NOBODY, People, is_person_key, new_people_files, removed_person_keys
 from gitmesh.trust.root import LIFETIME, TrustedRoot
 from gitmesh.trust.root_risks import readmission_warnings, root_risks
 from gitmesh.trust.sops_rules import RULES, sops_rules

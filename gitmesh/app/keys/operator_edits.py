@@ -20,11 +20,10 @@ from gitmesh.app.keys.key_file import check_no_private_keys, read_public_key
 from gitmesh.app.keys.next_root import RootEdit, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import request_changes
-from gitmesh.deploy.secret_history import personal_keys
 from gitmesh.repo.git.transport import without_credentials
 from gitmesh.trust.documents import Recovery, Role, Root
 from gitmesh.trust.keys import InvalidKeyError, is_age_recipient
-from gitmesh.trust.people import People, canonical_key, display_key, people_file
+from gitmesh.trust.people import People, canonical_key, display_key, people_file, personal_keys
 from gitmesh.trust.sshsig import SshKey
 
 _AGE_PREFIX = "age1"

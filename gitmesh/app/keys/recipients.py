@@ -8,8 +8,8 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import versions_since
 from gitmesh.app.workspace.trust_roots import check_root_is_newest, newest_verified_root
 from gitmesh.deploy.blockers import SET_VAULT_COMMAND
-from gitmesh.deploy.secret_history import personal_keys
 from gitmesh.repo.yaml import document
+from gitmesh.trust.people import personal_keys
 
 
 def load_current_roots(checkout: Checkout) -> RootChain:

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.lost_history import SeenHistory, lost_history_warnings, seen_history
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
@@ -28,13 +28,10 @@ from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
 from gitmesh.core.model.record import EMPTY, Record
-from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.content import approved_record, approved_slice
 from gitmesh.deploy.remote_state import Origin, deployed_root, last_valid_head, newest_root
-from gitmesh.deploy.run import merge_approves
-from gitmesh.deploy.secret_history import DeployHistory
 from gitmesh.repo.git.approved_commit import approved_commit
-from gitmesh.repo.git.objects import read_commits, read_files
+from gitmesh.repo.git.objects import CommitReader, MalformedCommitError, commit_reader
 from gitmesh.repo.git.run import Access, RemoteError, RepoError
 from gitmesh.repo.git.transport import fetch, without_credentials
 from gitmesh.report.expiry import Expiry, first_expired, stages_within
@@ -59,8 +56,12 @@ from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_outline
 from gitmesh.trust.documents import MOVED_REF, NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
+from gitmesh.trust.root import merge_approves
 from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.trust.verify import Bundle, Head, open_declaration_among, open_slice_among, verify_report
+
+if TYPE_CHECKING:
+    from gitmesh.core.resolve.resolver import Resolution
 
 Files = Mapping[str, bytes]
 _MAIN = "refs/heads/main"
@@ -255,13 +256,20 @@ def _fetch_refs(
         )
     kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
     refs = fetch(cache, mailbox, kinds, access=access) if mailbox else {}
-    mail = _read_mailbox(cache, refs)
-    return read_files(cache, tips[ref], size_limits.RECORD), tips.get(_MAIN, ""), mail
+    with commit_reader(cache) as read:
+        return read(tips[ref], size_limits.RECORD), tips.get(_MAIN, ""), _read_mailbox(read, refs)
 
 
-def _read_mailbox(cache: Path, refs: Mapping[str, str]) -> dict[str, Files]:
-    names = (name.removeprefix("refs/gitmesh/") for name in refs)
-    return dict(zip(names, read_commits(cache, refs.values()), strict=True))
+def _read_mailbox(read: CommitReader, refs: Mapping[str, str]) -> dict[str, Files]:
+    """Return the files of each ref. A malformed commit has none, so one node cannot hide the others."""
+    mail: dict[str, Files] = {}
+    for ref, commit in refs.items():
+        name = ref.removeprefix("refs/gitmesh/")
+        try:
+            mail[name] = read(commit, size_limits.FILE)
+        except MalformedCommitError:
+            mail[name] = {}
+    return mail
 
 
 def fetch_remarks(checkout: Checkout) -> list[str]:
@@ -359,7 +367,8 @@ def collect_node_statuses(origin: Origin) -> MeshStatus:
         raise RepoError("the mesh is not deployed yet")
     mailbox = origin.url if mesh.mailbox == mesh.origin else mesh.mailbox
     refs = fetch(cache, mailbox, ["refs/gitmesh/report/*"], access=origin.access)
-    mail = _read_mailbox(cache, refs)
+    with commit_reader(cache) as read:
+        mail = _read_mailbox(read, refs)
     checkout = Checkout(
         folder=cache,
         files=state.tree.files,
@@ -424,6 +433,10 @@ def _exposed_credentials(
     published: PublishedMesh, credentials: Path | None, resolution: Resolution | None = None
 ) -> list[Condition]:
     """Return a condition for each revoked credential that may still work. `resolution` defaults to main."""
+    # Imported late because few meshes have a revocation.
+    from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
+    from gitmesh.deploy.secret_history import DeployHistory
+
     origin = open_origin(published.checkout.folder, None, credentials, published.now, restored=False)
     with origin.lock():
         main = origin.fetch_state(readers=False)

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -15,13 +16,15 @@ from gitmesh.app.log import warn
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
-from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.tree import open_staged, open_tree, open_working_tree, unmerged_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
+
+if TYPE_CHECKING:
+    from gitmesh.core.resolve.resolver import Resolution
 
 
 class Checkout(Struct, frozen=True, dict=True):
@@ -51,6 +54,8 @@ class Checkout(Struct, frozen=True, dict=True):
 
     @cached_property
     def _resolved(self) -> tuple[Resolution, tuple[Refusal, ...]]:
+        from gitmesh.core.resolve.resolver import resolve  # imported late because `status` rarely resolves
+
         resolution = resolve(self.mesh, self.record)
         # If mesh.yaml is invalid, its default release, domain and choices would cause spurious refusals.
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals

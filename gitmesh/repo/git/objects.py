@@ -13,13 +13,16 @@ import re
 import shlex
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from subprocess import DEVNULL, PIPE, Popen
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from gitmesh.core.model import size_limits
 from gitmesh.repo.git.history import blob_sizes
 from gitmesh.repo.git.lazy_files import LazyFiles, StoredFile, entries_of
+from gitmesh.repo.git.run import environment
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 
 if TYPE_CHECKING:
@@ -33,6 +36,11 @@ DEPTH_LIMIT = 8
 """Maximum directory depth of a commit."""
 SYNC_EACH = 64
 """Maximum files to sync individually. One sync for the thousands in a deployment is five times faster."""
+CAT_FILE_READS = 500
+"""Packed objects that `git cat-file` reads in about the time that it takes to import the faster pygit2."""
+
+CommitReader = Callable[[str, int], dict[str, bytes]]
+"""A function that returns a commit's files, given the commit and the maximum bytes per file."""
 
 _PLAIN = 0o100644
 _FOLDER = 0o040000
@@ -89,14 +97,12 @@ def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[s
     return _read_files(_ObjectStore(repo_path), commit, limit)
 
 
-def read_commits(repo_path: Path, commits: Iterable[str]) -> Iterator[dict[str, bytes]]:
-    """Like `read_files` for many commits, opening the repository once. A malformed commit has no files."""
-    store = _ObjectStore(repo_path)
-    for commit in commits:
-        try:
-            yield _read_files(store, commit, None)
-        except MalformedCommitError:
-            yield {}
+@contextmanager
+def commit_reader(bare_repo: Path) -> Iterator[CommitReader]:
+    """Yield `read_files` for one repository. It imports pygit2 only after `CAT_FILE_READS` packed objects."""
+    command = ["git", f"--git-dir={bare_repo}", "cat-file", "--batch"]
+    with Popen(command, env=environment(), stdin=PIPE, stdout=PIPE, stderr=DEVNULL) as git:
+        yield functools.partial(_read_files, _CatFileStore(bare_repo, git))
 
 
 def _read_files(store: _ObjectStore, commit: str, limit: int | None) -> dict[str, bytes]:
@@ -268,8 +274,14 @@ class _ObjectStore:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.repo = _open_repository(path)
-        self.folder = Path(self.repo.path, "objects")
+        self.folder = self._find_objects()
+
+    @functools.cached_property
+    def repo(self) -> Repository:
+        return _open_repository(self.path)
+
+    def _find_objects(self) -> Path:
+        return Path(self.repo.path, "objects")
 
     def read(self, oid: str, kind: int, limit: int, place: str) -> bytes:
         """Return an object's content after checking its size, hash and type. `place` labels errors."""
@@ -296,8 +308,7 @@ class _ObjectStore:
         kind, _, size = header.partition(b" ")
         if size.isdigit() and int(size) > limit:
             raise _too_large_error(place, int(size), limit)
-        algorithm = hashlib.sha1 if len(oid) == 40 else hashlib.sha256
-        if not inflate.eof or kind not in _KINDS or algorithm(raw).hexdigest() != oid:
+        if not inflate.eof or kind not in _KINDS or not _has_id(raw, oid):
             raise _damaged_repo_error(
                 self.path, f"has a broken object {oid}", "its content does not match its hash"
             )
@@ -370,6 +381,45 @@ class _ObjectStore:
             found = self.children(entry[1], path or f"commit {commit}")
             prefix = f"{path}/" if path else ""
             waiting += [(prefix + name, found[name]) for name in sorted(found, reverse=True)]
+
+
+class _CatFileStore(_ObjectStore):
+    """A store that reads its first packed objects from `git`. pygit2 reads the rest and reports errors."""
+
+    def __init__(self, path: Path, git: Popen[bytes]) -> None:
+        super().__init__(path)
+        self.git = git
+        self.reads_left = CAT_FILE_READS
+
+    def _find_objects(self) -> Path:
+        return self.path / "objects"
+
+    def _read_packed(self, oid: str, limit: int, place: str) -> tuple[int, bytes]:
+        if self.reads_left:
+            self.reads_left -= 1
+            if found := self._read_from_git(oid, limit):
+                return found
+            self.reads_left = 0
+            self.git.kill()  # it may be inflating an oversized object
+        return super()._read_packed(oid, limit, place)
+
+    def _read_from_git(self, oid: str, limit: int) -> tuple[int, bytes] | None:
+        """Return (type, content), or None if the object is missing, oversized or broken."""
+        assert self.git.stdin is not None and self.git.stdout is not None
+        with suppress(BrokenPipeError):  # git has exited, so the reply is empty
+            os.write(self.git.stdin.fileno(), f"{oid}\n".encode())
+        match self.git.stdout.readline().split():
+            case [_, kind, size] if kind in _KINDS and int(size) <= limit:
+                content = self.git.stdout.read(int(size) + 1)[:-1]
+                if _has_id(b"%s %s\0%s" % (kind, size, content), oid):
+                    return _KINDS[kind], content
+        return None
+
+
+def _has_id(raw: bytes, oid: str) -> bool:
+    """Return whether an object's header and content hash to `oid`."""
+    algorithm = hashlib.sha1 if len(oid) == 40 else hashlib.sha256
+    return algorithm(raw).hexdigest() == oid
 
 
 def _too_large_error(place: str, size: int, limit: int) -> MalformedCommitError:

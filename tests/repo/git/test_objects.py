@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.repo.git.objects import (
+    CAT_FILE_READS,
     MalformedCommitError,
+    commit_reader,
     parents_of,
     read_file,
     read_files,
@@ -244,3 +246,41 @@ def test_missing_repository_raises(tmp_path: Path) -> None:
         read_files(tmp_path, "0" * 40)
     with pytest.raises(DamagedRepoError):
         write(tmp_path, FILES)
+
+
+def write_packed(repo: Path, files: dict[str, bytes]) -> str:
+    commit = write_commit(repo, files, (), message="a deploy", when=1, author="controller", durable=False)
+    subprocess.run(["git", "--git-dir", repo, "update-ref", f"refs/heads/c{commit}", commit], check=True)
+    subprocess.run(["git", "--git-dir", repo, "repack", "-adq"], check=True)
+    return commit
+
+
+@pytest.mark.parametrize("count", [3, CAT_FILE_READS + 1])
+def test_commit_reader_reads_packed_and_loose_objects(bare: Path, count: int) -> None:
+    files = {f"nodes/{number}": b"\n" * number for number in range(count)}
+    packed, loose = write_packed(bare, files), write(bare, FILES)
+    with commit_reader(bare) as read:
+        assert (read(packed, count), read(loose, 100)) == (files, FILES)
+
+
+def test_commit_reader_continues_after_an_oversized_file(bare: Path) -> None:
+    large, small = write_packed(bare, {"large": b"x" * 200_000}), write_packed(bare, FILES)
+    with commit_reader(bare) as read:
+        with pytest.raises(MalformedCommitError):
+            read(large, 1000)
+        assert read(small, 1000) == FILES
+
+
+def test_commit_reader_ignores_replacement_objects(bare: Path) -> None:
+    commit, other = write_packed(bare, FILES), write_packed(bare, {"other": b""})
+    subprocess.run(["git", "--git-dir", bare, "replace", commit, other], check=True)
+    with commit_reader(bare) as read:
+        assert read(commit, 1000) == FILES
+
+
+@pytest.mark.parametrize("lost", ["HEAD", "objects/pack/*.pack"])
+def test_commit_reader_reports_a_damaged_repository(bare: Path, lost: str) -> None:
+    commit = write_packed(bare, FILES)
+    next(bare.glob(lost)).unlink()
+    with pytest.raises(DamagedRepoError), commit_reader(bare) as read:
+        read(commit, 1000)
