@@ -26,7 +26,7 @@ from gitmesh.api.results import (
 )
 from gitmesh.app.bundled import assign_with_copy
 from gitmesh.app.status import read_status
-from gitmesh.app.workspace.arguments import require_assignment, validate_value
+from gitmesh.app.workspace.arguments import assignment_target, require_assignment, validate_value
 from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.assignment_edits import pin_provider, set_assignment_value, unassign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
@@ -41,6 +41,8 @@ from gitmesh.report.overview import describe_cause
 
 class Workspace:
     """A snapshot of a mesh repository's working tree, plus unsaved edits.
+
+    Services and providers are named as `NAME[@NODE]`.
 
     Editing methods return notes for the operator. An edit that raises leaves the workspace unchanged.
     """
@@ -138,7 +140,7 @@ class Workspace:
     def assign(
         self,
         module: str,
-        node: str,
+        node: str | None = None,
         *,
         values: Mapping[str, object] | None = None,
         pins: Mapping[str, str] | None = None,
@@ -152,7 +154,8 @@ class Workspace:
         auto_use: bool | None = None,
     ) -> tuple[str, ...]:
         """Assign a module to a node, or edit the assignment. The keywords match `gitmesh assign`."""
-        _check_types(str, module=module, node=node)
+        _check_types(str, module=module)
+        _check_types(str | None, node=node)
         _check_types(Mapping[str, object] | None, values=values)
         _check_types(Mapping[str, str] | None, pins=pins)
         _check_types(Mapping[str, str | int] | None, places=places)
@@ -172,6 +175,7 @@ class Workspace:
                 without=tuple(without),
                 auto_use=auto_use,
             )
+            module, node = assignment_target(self._editable(), module, node)
             edit, _ = assign_with_copy(self._editable(), module, node, options, typed_values=values)
             return self._apply(edit)
 
@@ -181,7 +185,7 @@ class Workspace:
         with public_errors():
             checkout = self._editable()
             found = require_assignment(checkout, assignment)
-            return self._apply(unassign_module(checkout, found.module, found.node))
+            return self._apply(unassign_module(checkout, found))
 
     def set(self, assignment: str, key: str, value: object) -> tuple[str, ...]:
         """Set a configuration value, or remove it if `value` is None. Strings are not parsed as YAML."""

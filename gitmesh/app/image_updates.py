@@ -99,7 +99,7 @@ def module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageL
         if name not in defined:
             if re.fullmatch(r"v?[0-9]+(?:\..*)?", name):
                 raise UsageError("expected a module name, not a version", "gitmesh image set MODULE TAG")
-            # Users often pass an assignment (`gitea@athens`) or an image (`gitea/gitea:1.24`).
+            # Users often pass a path or an image (`gitea/gitea:1.24`).
             meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
             raise UsageError(f"unknown module `{name}`{did_you_mean(meant, list(defined))}")
         file, override = defined[name], f"modules/{name}/{OVERRIDE}"

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.log import warn
+from gitmesh.app.names import matching_ids
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -59,8 +60,11 @@ def check_orphan_ids(checkout: Checkout, found: OrphanedData, ids: Iterable[str]
     if unknown:
         why = ", possibly because the mesh has validation errors" if found.refused else ""
         command = "gitmesh check" if found.refused else "git fetch && gitmesh purge"
-        if meant := [id_ for id_, each in found.known.items() if each.assignment in unknown]:
-            why, command = f"; that assignment's data is listed as {', '.join(meant)}", "gitmesh purge"
+        owners = {id_: f"{each.assignment}.{each.requirement}" for id_, each in found.known.items()}
+        named = {owner for name in unknown for owner in matching_ids(name, owners.values())}
+        # A name may cover both an old copy and the only one, so deleting always takes the ID.
+        if meant := [f"{id_} ({owner})" for id_, owner in owners.items() if owner in named]:
+            why, command = f"; that service's data is listed as {', '.join(meant)}", "gitmesh purge"
         raise RefusedError(f"no orphan has the ID {', '.join(unknown)}{why}", command)
 
 

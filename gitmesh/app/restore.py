@@ -9,10 +9,10 @@ from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.names import candidates_hint, matching_ids, only_match
 from gitmesh.app.nodes import access
-from gitmesh.core.model.ids import assignment_of, module_of
 
 if TYPE_CHECKING:
     from gitmesh.host.data.drivers.database import Database, Restored
@@ -38,21 +38,14 @@ def locate_database(
 
 def _select_database(name: str, databases: Sequence[Database], where: str) -> Database:
     """Return the one database whose requirement, assignment, module or name is `name`, or raise an error."""
-
-    def names(each: Database) -> tuple[str, ...]:
-        return (each.to, assignment_of(each.to), module_of(each.to), each.name)
-
-    found = [each for each in databases if name in names(each)]
+    by_id = {each.to: each for each in databases}
+    found = {*matching_ids(name, by_id), *(each.to for each in databases if each.name == name)}
     if not found:
-        hint = did_you_mean(name, [one for each in databases for one in names(each)])
+        hint = candidates_hint(name, by_id)
         raise UsageError(
             f"{where} has no PostgreSQL or MariaDB database for `{name}`{hint}", "gitmesh status"
         )
-    if found[1:]:
-        raise UsageError(
-            f"several databases match\n  specify one of: {', '.join(sorted(each.to for each in found))}"
-        )
-    return found[0]
+    return by_id[only_match(name, sorted(found))]
 
 
 def restore_database(

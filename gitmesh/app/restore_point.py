@@ -10,9 +10,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.nodes.access import select_assignment
 from gitmesh.app.nodes.await_restore import is_running
 from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.assignment_draft import open_assignment
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
@@ -77,7 +77,7 @@ def request_restore(
     clone = OperatorClone(folder)
     if clone.branch() != "main":
         raise CommandError("a restore must start from main", "git switch main")
-    id_ = select_assignment(name, list(open_mesh(folder).mesh.assignments))
+    id_ = require_assignment(open_mesh(folder), name).id
     clone.fast_forward(title := f"Restore {id_} to ")
     checkout, status = open_mesh(folder, "HEAD"), collect_status(folder, credentials)
     saved = backups_of(status).sets.get(id_)

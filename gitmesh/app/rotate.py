@@ -9,10 +9,9 @@ from gitmesh.app.errors import (
     CommandError,
     RefusedError,
     UsageError,
-    did_you_mean,
     not_found_error,
-    unknown_name_error,
 )
+from gitmesh.app.names import candidates_hint, matching_ids, only_match, select_id, select_ids
 from gitmesh.app.nodes.mesh_status import collect_status, fetch_exposed_secrets
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import request_changes
@@ -84,16 +83,10 @@ def _select_secrets(
 ) -> list[str]:
     """Return `names` and the rotatable logins at `all_of`. Raise UsageError if unknown or empty."""
     secrets = resolution.secrets
-    rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
-    by_module: dict[str, list[str]] = {}
-    for id_ in sorted(secrets):
-        by_module.setdefault(id_.replace(f"@{node_of(id_)}", "", 1), []).append(id_)
-    names = [id_ for name in names for id_ in by_module.get(name, [name])]
+    chosen: list[str] = []
     for name in names:
-        if own := [each for each in rotating if each.startswith(f"{name}.") and name not in secrets]:
-            raise UsageError(f"specify one of this assignment's secrets: {', '.join(own)}")
-        if name not in secrets:
-            raise unknown_name_error("secret", name, rotating, refused)
+        found = select_ids(name, secrets, "secret", refused=refused)
+        chosen += found if "." in name else [only_match(name, found)]
     # A provider without an adapter, such as `sso`, is not the applier of its consumers' secrets.
     servers = {
         ".".join(key): each.by for key, each in resolution.bindings.items() if each.contract.name != "secret"
@@ -101,18 +94,19 @@ def _select_secrets(
     provider_of = {
         id_: each.applier or servers.get(id_) for id_, each in secrets.items() if each.rotation != "never"
     }
-    logins = [id_ for id_, provider in provider_of.items() if provider == all_of]
-    if all_of is not None and not logins:
-        providers = sorted({each for each in provider_of.values() if each})
-        message = f"`{all_of}` provides no login that can be rotated{did_you_mean(all_of, providers)}"
-        raise not_found_error(message, refused)
-    chosen = list(dict.fromkeys((*names, *(sorted(logins) if all_of is not None else ()))))
+    if all_of is not None:
+        providers = {each for each in provider_of.values() if each}
+        if not matching_ids(all_of, providers):
+            message = f"`{all_of}` provides no login that can be rotated{candidates_hint(all_of, providers)}"
+            raise not_found_error(message, refused)
+        provider = select_id(all_of, providers, "provider")
+        chosen += sorted(id_ for id_, each in provider_of.items() if each == provider)
     if not chosen:
         raise UsageError(
             "no secret was specified\n  pass a secret, or a provider as in --all-of postgres@sparta",
             "gitmesh rotate --help",
         )
-    return chosen
+    return list(dict.fromkeys(chosen))
 
 
 def _check_rotatable(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None:

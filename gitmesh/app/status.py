@@ -9,11 +9,11 @@ from pathlib import Path
 
 from msgspec import Struct, ValidationError, convert
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError
+from gitmesh.app.names import select_ids
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
 from gitmesh.app.nodes.pinned_tags import with_pinned_tags
 from gitmesh.app.workspace.checkout import open_settings
-from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.mesh_file import notify_of
@@ -78,11 +78,9 @@ def filter_status(overview: Overview, names: Sequence[str], command: str = "gitm
     """Limit the overview to the named nodes, modules and assignments. A `UsageError` suggests `command`."""
     nodes = overview.status.nodes
     ids = [id_ for node in nodes for id_ in node.assignments]
-    known = [*(node.node for node in nodes), *ids, *(module_of(each) for each in ids)]
+    known = [*(node.node for node in nodes), *ids]
     for name in names:
-        if name not in known:
-            message = f"no deployed node, module or assignment is named `{name}`{did_you_mean(name, known)}"
-            raise UsageError(message, command)
+        select_ids(name, known, "deployed node or service", fix=command)
     return overview.about(names)
 
 

@@ -80,6 +80,11 @@ def assignments(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return mesh.assignments
 
 
+def services(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Complete NAME, and its nodes once `@` is typed."""
+    return (assignments if "@" in incomplete else assigned_modules)(ctx, parameter, incomplete)
+
+
 @_completer
 def assignments_and_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return (*mesh.assignments, *mesh.modules)

@@ -41,6 +41,7 @@ COMMANDS = {
     },
     "Configure services": {
         "assign": "gitmesh.cli.commands.assign:assign",
+        "remove": "gitmesh.cli.commands.unassign:remove",
         "unassign": "gitmesh.cli.commands.unassign:unassign",
         "set": "gitmesh.cli.commands.set:set_value",
         "pin": "gitmesh.cli.commands.pin:pin",
@@ -148,7 +149,7 @@ _IMPORT_PATHS = {name: where for commands in COMMANDS.values() for name, where i
 
 _DATABASE = ("to open a service's database", "gitmesh exec NAME --db")
 _LIST = ("to list services", "gitmesh list")
-_REMOVE = ("to remove a service", "gitmesh unassign MODULE NODE")
+_REMOVE = ("to remove a service", "gitmesh remove NAME")
 _SECRETS = (
     ("to supply a secret", "gitmesh hand NAME"),
     ("to read a secret", "gitmesh reveal SECRET --now"),
@@ -156,12 +157,11 @@ _SECRETS = (
 )
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "delete": [_REMOVE],
-    "env": [("to set an environment variable", "gitmesh set MODULE@NODE env.NAME VALUE")],
+    "env": [("to set an environment variable", "gitmesh set NAME env.KEY=VALUE")],
     "ls": [_LIST],
     "mysql": [_DATABASE],
     "ps": [_LIST],
     "psql": [_DATABASE],
-    "remove": [_REMOVE],
     "rm": [_REMOVE],
     "rollback": [("to roll back, run `git revert` and push", "see docs/how-to/rollback.md")],
     "secret": _SECRETS,

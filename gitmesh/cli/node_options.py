@@ -27,7 +27,7 @@ container_option = click.option("--container", metavar="NAME", help="Select only
 
 def assignment_options(command: Command) -> Command:
     """Add the argument and options that select an assignment and its node."""
-    name = click.argument("name", shell_complete=completers.assignments_and_modules)
+    name = click.argument("name", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
     for each in (hidden_root_option, credentials_option, repo_option, on_option, container_option, name):
         command = each(command)
     return command

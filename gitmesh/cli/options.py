@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
-
-from gitmesh.app.errors import UsageError
 
 Command = Callable[..., Any]
 _REPO_CONTEXT = "gitmesh.repo_context"
@@ -63,14 +60,6 @@ def make_format_option(*forms: str, help_: str = "Output format.") -> Callable[[
 
 
 format_option = make_format_option("text", "json")
-
-
-def reject_assignment_id(ctx: click.Context, _: click.Parameter, module: str) -> str:
-    """Reject MODULE@NODE in a command that takes MODULE and NODE as separate arguments."""
-    if "@" in (module or "") and not ctx.resilient_parsing:
-        command = f"gitmesh {ctx.info_name} {shlex.join(module.split('@', 1))}"
-        raise UsageError("this command takes MODULE and NODE as separate arguments", command)
-    return module
 
 
 def wait_option(awaited: str, *, default: int = 15, minimum: int = 0) -> Callable[[Command], Command]:

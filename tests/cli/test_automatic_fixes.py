@@ -434,16 +434,9 @@ def test_deleted_module_is_restored_despite_copied_file(mesh):
     assert not check() and (mesh / "modules/gitea/provision.sh").exists()
 
 
-@pytest.mark.parametrize(
-    ("command", "hint"),
-    [
-        ("assign redis@athens", "try: gitmesh assign redis athens"),
-        ("unassign gitea@athens", "try: gitmesh unassign gitea athens"),
-        ("rotate gitea@athens", "assignment's secrets: gitea@athens."),
-    ],
-)
-def test_misplaced_assignment_id_gets_hint(mesh, command, hint):
-    assert hint in gitmesh(*command.split()).output
+def test_rotating_a_service_lists_its_secrets(mesh):
+    done = gitmesh("rotate", "gitea")
+    assert done.exit_code == 2 and "gitea@athens.database" in done.output
 
 
 def test_a_purge_of_an_assignment_names_its_orphans(tmp_path):

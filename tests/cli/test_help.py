@@ -63,7 +63,7 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
         ("secret set", "gitmesh hand"),
         ("rollback", "git revert"),
         ("update", "gitmesh image update"),
-        ("remove", "gitmesh unassign"),
+        ("rm", "gitmesh remove"),
         ("help uninstall", "gitmesh leave"),
         ("help chekc", "did you mean `check`"),
         ("help node nothing", "gitmesh node -"),

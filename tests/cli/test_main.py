@@ -59,7 +59,7 @@ def test_an_unknown_command_names_the_nearest() -> None:
     done = run("chekc")
     assert done.returncode == 2
     assert done.stderr == "error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh help --all\n"
-    assert "gitmesh unassign MODULE NODE" in run("remove").stderr
+    assert "gitmesh remove NAME" in run("delete").stderr
 
 
 def test_starting_imports_little() -> None:

@@ -160,7 +160,7 @@ def test_missing_mesh_yaml_hint_depends_on_context(mesh: Path) -> None:
 def test_explain_shows_requirement_parameter() -> None:
     done = gitmesh("explain", "gitea@athens.web.name")
     assert done.exit_code == 0 and "git.example.org" in done.output
-    assert "try: gitmesh explain MODULE@NODE.web.name" in gitmesh("explain", "web.name").output
+    assert "try: gitmesh explain NAME.web.name" in gitmesh("explain", "web.name").output
 
 
 def test_grant_shared_with_job_is_reported_once(mesh: Path) -> None:

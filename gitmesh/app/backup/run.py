@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError
+from gitmesh.app.names import select_ids
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.access import Route
 from gitmesh.app.nodes.ssh import gitmesh_words, run_showing_errors
 from gitmesh.app.nodes.waker import START_NEW_PULL
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import SERVICE
@@ -31,11 +31,7 @@ def select_sets(name: str | None, known: Sequence[str]) -> list[str]:
         raise CommandError(
             "backups are not enabled, or no node has reported them yet", "gitmesh backup enable URL"
         )
-    found = [each for each in known if name in (None, each, module_of(each))]
-    if not found:
-        hint = did_you_mean(name or "", [*known, *map(module_of, known)])
-        raise UsageError(f"`{name}` has no backups{hint}", "gitmesh backup list")
-    return found
+    return list(known) if name is None else select_ids(name, known, "backup", fix="gitmesh backup list")
 
 
 def routes_for(

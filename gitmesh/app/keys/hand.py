@@ -11,13 +11,14 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_m
 from gitmesh.app.keys.certificate import prepare_certificate
 from gitmesh.app.keys.dns_credentials import DnsCredentialsError, is_dns_credentials, prepare_dns_credentials
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
+from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import has_embedded_secret
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import NAME, module_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.handed_values import why_unwritable
@@ -47,6 +48,8 @@ def hand_secret(
     `read_value` is called only after the name and the recipients are validated. `new` allows a name that
     nothing requires yet. `file` is the value's source, which must not be committed.
     """
+    if short := re.fullmatch(rf"({NAME})\.({NAME})", name):
+        name = f"{require_assignment(checkout, short[1]).id}.{short[2]}"
     readers = _find_readers(checkout, name, new)
     roots = load_current_roots(checkout)
     root = roots.chain[-1].root

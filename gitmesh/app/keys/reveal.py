@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from gitmesh import fsops
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.recipients import check_key_not_removed, load_current_roots
+from gitmesh.app.names import matching_ids, only_match, select_id
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import fetch_files, operator_access
@@ -26,9 +27,7 @@ from gitmesh.vault.mailbox import REVEAL
 def request_reveal(checkout: Checkout, name: str, to: str | None) -> MeshEdit:
     """Return the edit that asks the vault to reveal the secret `name` to a key. Raises CommandError."""
     resolution, refused = checkout.resolve()
-    secrets = resolution.secrets
-    if name not in secrets:
-        raise unknown_name_error("secret", name, secrets, refused)
+    name = select_id(name, resolution.secrets, "secret", refused=refused)
     roots = load_current_roots(checkout)
     key = _choose_recipient(roots.chain[-1].root, roots.people, to)
     check_key_not_removed(roots, key)
@@ -41,9 +40,7 @@ def request_reveal(checkout: Checkout, name: str, to: str | None) -> MeshEdit:
 
 def cancel_reveal(checkout: Checkout, name: str) -> MeshEdit:
     """Return the edit that removes a reveal request. Raise UsageError if there is none."""
-    reveals = checkout.mesh.reveals
-    if name not in reveals:
-        raise UsageError(f"there is no request to reveal `{name}`{did_you_mean(name, sorted(reveals))}")
+    name = select_id(name, checkout.mesh.reveals, "request to reveal")
     return MeshEdit(checkout, request_changes(checkout, "reveals", {(name,): None}), [name])
 
 
@@ -85,6 +82,8 @@ def fetch_revealed(
     checkout: Checkout, name: str, mailbox: str | None, credentials: Path | None
 ) -> RevealedValue:
     """Fetch a revealed secret and verify that the current vault signed it. Raises CommandError, RepoError."""
+    if requested := matching_ids(name, checkout.mesh.reveals):
+        name = only_match(name, requested)
     root = newest_verified_root(checkout).root
     url = mailbox or mailbox_url(checkout.folder, checkout.mesh.origin, checkout.mesh.mailbox)
     access = operator_access(checkout.folder, credentials)

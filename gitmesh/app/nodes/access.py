@@ -8,7 +8,7 @@ import re
 import shlex
 import socket
 import subprocess
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.names import select_id
 from gitmesh.core.model.ids import module_of, node_of
 
 if TYPE_CHECKING:
@@ -64,7 +65,8 @@ class Target(Struct, frozen=True):
         if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
             from gitmesh.app.nodes.mesh_status import fetch_published
 
-            name = select_assignment(name, list(fetch_published(repo, credentials).record.assignments))
+            deployed = fetch_published(repo, credentials).record.assignments
+            name = select_id(name, deployed, "deployed service", fix="gitmesh status")
         elif "@" in name and (repo or in_a_clone()):
             _reject_misspelt_node(node_of(name), repo)
         return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
@@ -223,22 +225,6 @@ def in_a_clone() -> bool:
     return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
 
 
-def select_assignment(name: str, assignments: Sequence[str], where: str = "") -> str:
-    """Return the only assignment whose ID or module is `name`, or raise `UsageError`."""
-    found = [each for each in assignments if name in (each, module_of(each))]
-    if not found:
-        known = [*assignments, *(module_of(each) for each in assignments)]
-        hint = did_you_mean(name, known) or f"; for another node, pass {name.partition('@')[0]}@NODE" * bool(
-            where
-        )
-        raise UsageError(f"no service named `{name}` is deployed{where}{hint}", "gitmesh status")
-    if found[1:]:
-        from gitmesh.report.wording import join_with_and
-
-        raise UsageError(f"{name} runs on several nodes\nspecify one of {join_with_and(sorted(found))}")
-    return found[0]
-
-
 @contextmanager
 def missing_ssh_errors() -> Iterator[None]:
     """Convert `FileNotFoundError` into a `CommandError` that explains how to install ssh."""
@@ -286,4 +272,5 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
     declaration, node = local_declaration(root), this_node(root)
     if node_of(name) not in ("", node):
         raise UsageError(f"{name} does not run on this machine, which is {node}")
-    return declaration, select_assignment(name, list(declaration.assignments), f" to {node}")
+    elsewhere = f"gitmesh … {module_of(name)}@NODE  # if it runs on another node than {node}"
+    return declaration, select_id(name, declaration.assignments, "local service", fix=elsewhere)

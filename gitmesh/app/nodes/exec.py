@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.names import candidates_hint, matching_ids, select_id
 from gitmesh.app.nodes import access
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
@@ -70,21 +71,16 @@ def _select_database(name: str, declarations: Iterable[Declaration]) -> tuple[st
         ids = [check.secret for check in checks if check.check in CLIENTS]
         ids += [consumer.to for _, _, consumer in _served_databases(each)]
         providers |= {id_: by for id_ in ids if (by := each.secrets[id_].by)}
-    service, _, requirement = name.partition(".")
-    own = sorted(each for each in providers if service in (assignment_of(each), module_of(each)))
-    found = [each for each in own if requirement in ("", each.partition(".")[2])]
-    if not own:
-        hint = did_you_mean(service, sorted({*map(module_of, providers), *map(assignment_of, providers)}))
+    service = assignment_of(name)
+    if not matching_ids(service, providers):
+        hint = candidates_hint(service, {assignment_of(each) for each in providers})
         raise UsageError(
             f"no deployed service named `{service}` has a PostgreSQL, MariaDB or Redis login{hint}\n"
             "pass the application that uses the database, not the server",
             "gitmesh list",
         )
-    if len(found) != 1:
-        raise UsageError(
-            f"`{name}` matches {len(found)} databases\nspecify one of: {', '.join(found or own)}"
-        )
-    return found[0], providers[found[0]]
+    id_ = select_id(name, providers, "database")
+    return id_, providers[id_]
 
 
 def open_database(root: Path, name: str, arguments: Sequence[str], *, terminal: bool) -> int:

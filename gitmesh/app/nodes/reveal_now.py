@@ -6,7 +6,8 @@ import os
 import syslog
 from pathlib import Path
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.names import select_id
 from gitmesh.app.nodes.access import HERE, Route, in_a_clone, node_errors, route_to, this_node
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.state import StateStore
@@ -31,7 +32,9 @@ def read_local_secret(root: Path, name: str, back: int) -> Secret:
         with node_errors("reveal"), RootDir(root) as files:
             value = value_in_use(root, StateStore(files).accepted() or {}, name, back)
     except UnknownSecretError as error:
-        raise UsageError(f"{error}{did_you_mean(name, error.known)}", "sudo gitmesh vault status") from None
+        if error.known:
+            return read_local_secret(root, select_id(name, error.known, "secret"), back)
+        raise UsageError(str(error), "sudo gitmesh vault status") from None
     except (SopsReadError, SopsEncryptError) as error:
         raise CommandError(f"cannot read the vault's store: {error}", "sudo gitmesh doctor") from None
     syslog.openlog("gitmesh", facility=syslog.LOG_AUTHPRIV)

@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from pathlib import PurePosixPath
+from collections.abc import Collection, Iterable
+from pathlib import Path, PurePosixPath
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
-from gitmesh.app.names import matching_ids, select_id
-from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.errors import (
+    CommandError,
+    MeshNotFoundError,
+    UsageError,
+    did_you_mean,
+    not_found_error,
+    unknown_name_error,
+)
+from gitmesh.app.names import candidates_hint, select_id, with_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.model.route import OPTIONS, has_options, is_certificate_key, with_sign_in
+from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.setting_checks import setting_problem
@@ -49,23 +57,50 @@ def require_node(mesh: Mesh, name: str) -> Node:
 
 
 def require_assignment(checkout: Checkout, name: str) -> Assignment:
-    """Return the assignment `NAME[@NODE]`. Raises like `assignment_id`, and CommandError if it is invalid."""
-    id_ = assignment_id(checkout.mesh, name)
-    if id_ not in checkout.mesh.assignments:
-        raise CommandError(f"the assignment {id_} is invalid", "gitmesh check")
-    return checkout.mesh.assignments[id_]
-
-
-def assignment_id(mesh: Mesh, name: str) -> str:
-    """Return the ID of the assignment `NAME[@NODE]`, or raise UsageError with the candidates."""
+    """Return the assignment `NAME[@NODE]`, or raise UsageError with the candidates."""
+    mesh = checkout.mesh
     if name in mesh.assignments:
-        return name
-    # Invalid assignments count, so that an error in one file cannot redirect a command to another node.
-    ids = [*mesh.assignments, *(each for each in mesh.broken if "@" in each and "/" not in each)]
+        return mesh.assignments[name]
     module = module_of(name)
-    if module in mesh.modules and not matching_ids(module, ids):
+    if module in mesh.modules and not checkout.assignments_of(module):
         raise not_found_error(f"`{module}` is not assigned to any node", mesh.broken, f"gitmesh add {name}")
-    return select_id(name, ids, "service", refused=mesh.broken)
+    return mesh.assignments[select_id(name, mesh.assignments, "service", refused=mesh.broken)]
+
+
+def known_services(repo: Path | None) -> Collection[str]:
+    """Return the assignment IDs for a command that also works outside a mesh, where there are none."""
+    try:
+        return open_mesh(repo, quiet=True).mesh.assignments.keys()
+    except MeshNotFoundError:
+        return ()
+
+
+def assignment_target(checkout: Checkout, name: str, node: str | None) -> tuple[str, str]:
+    """Return the module and node to assign. Without a node, `name` must be assigned already."""
+    module, _, node = with_node(name, node).partition("@")
+    if not node and not checkout.assignments_of(module):
+        raise UsageError(
+            f"`{module}` is not assigned yet{candidates_hint(module, checkout.mesh.assignments)}\n"
+            f"to assign it, name one of the nodes: {first_and_more(sorted(checkout.mesh.nodes))}",
+            f"gitmesh assign {module}@NODE",
+        )
+    return module, node or require_assignment(checkout, module).node
+
+
+def whole_module(checkout: Checkout, name: str) -> str:
+    """Return the module of `NAME[@NODE]` for an edit that applies to all its assignments.
+
+    Raises UsageError if `name` singles out one of several.
+    """
+    if "@" not in name:
+        return name
+    module = require_assignment(checkout, name).module
+    if others := [each.id for each in checkout.assignments_of(module) if each.id != name]:
+        raise UsageError(
+            f"this change to {name} would also apply to {first_and_more(others)}\n"
+            f"to change them all, pass `{module}` without a node"
+        )
+    return module
 
 
 def lookup_requirement(module: Module, name: str) -> Requirement:
@@ -78,8 +113,8 @@ def lookup_requirement(module: Module, name: str) -> Requirement:
     raise UsageError(f"`{module.name}` has no requirement `{name}`{hint}")
 
 
-def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
-    """Raise UsageError if the requirement `name` cannot be pinned to `provider` (A7, B1, B6)."""
+def pinnable_provider(mesh: Mesh, module: Module, name: str, provider: str) -> str:
+    """Return the ID of `provider`. Raises UsageError if `name` cannot be pinned to it (A7, B1, B6)."""
     requirement = lookup_requirement(module, name)
     if requirement.kind is not ProviderKind.MODULE:
         raise UsageError(f"`{name}` is satisfied by the {requirement.kind.value} and has no provider to pin")
@@ -91,7 +126,7 @@ def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
         raise UsageError(
             f"`{name}` cannot be pinned because it always uses the holder of the seat `{requirement.seat}`"
         )
-    check_provider(mesh, requirement.contract, provider)
+    return require_provider(mesh, requirement.contract, provider)
 
 
 def is_pinnable(requirement: Requirement) -> bool:
@@ -103,20 +138,14 @@ def is_pinnable(requirement: Requirement) -> bool:
     )
 
 
-def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
-    """Raise UsageError unless `provider` is an assignment that provides `contract`."""
+def require_provider(mesh: Mesh, contract: str, provider: str) -> str:
+    """Return the ID of the assignment `provider`. Raises UsageError unless it provides `contract`."""
     available = [
         each.id
         for each in mesh.assignments.values()
         if each.module in mesh.modules and contract in mesh.modules[each.module].provides
     ]
-    if provider in available:
-        return
-    what = "does not provide" if provider in mesh.assignments else "is not an assignment that provides"
-    hint = did_you_mean(provider, available) or (
-        f"; available: {_quote_names(available)}" if available else "; the mesh has no such provider"
-    )
-    raise not_found_error(f"`{provider}` {what} `{contract}`{hint}", mesh.broken)
+    return select_id(provider, available, f"{contract} provider", refused=mesh.broken)
 
 
 def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
@@ -230,9 +259,9 @@ def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> Non
         raise UsageError(
             f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
             f"{_quote_names(sorted(mesh.handed)) or 'none'}",
-            f"gitmesh hand {module.name}@NODE.{key}"
+            f"gitmesh hand {module.name}.{key}"
             if is_secret
-            else f"gitmesh set {module.name}@NODE {key} --secret < FILE",
+            else f"gitmesh set {module.name} {key} --secret < FILE",
         )
 
 
@@ -245,7 +274,12 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
         return {}
     if key in module.requires and module.requires[key].contract == "secret":
         message = f"cannot set `{key}` of `{module.name}` because it is a secret that the vault generates"
-        raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
+        raise UsageError(message, f"gitmesh reveal {module.name}.{key}")
+    if key.rpartition(".")[2] in ("image", "tag", "version"):
+        raise UsageError(
+            f"`{module.name}` has no setting `{key}`, because its module defines the images",
+            f"gitmesh image set {module.name} TAG",
+        )
     hint = did_you_mean(key, list(settable)) or f"; available: {_quote_names(settable) or 'none'}"
     if key.partition(".")[2] in OPTIONS and not has_options(mesh.contracts.get("route")):
         hint += "\nroute options need the current contracts/route.yaml; run: gitmesh catalogue update caddy"

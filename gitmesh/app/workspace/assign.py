@@ -13,12 +13,12 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.workspace.arguments import (
     check_grant,
     check_node_exists,
-    check_pin,
     check_seat,
     describe_setting,
     lookup_requirement,
     parse_place,
     parse_value,
+    pinnable_provider,
     require_module,
     require_node,
     validate_value,
@@ -135,8 +135,7 @@ def draft_assignment(
         draft.add("moved", name)
     for each in options.pins:
         name, provider = _split_option_pair(each, "--pin", "REQUIREMENT=PROVIDER")
-        check_pin(checkout.mesh, module, name, provider)
-        draft.put(["pins", name], provider)
+        draft.put(["pins", name], pinnable_provider(checkout.mesh, module, name, provider))
     _put_values(draft, module, id_, options.values, typed_values or {})
     for each in options.places:
         name, where = _split_option_pair(each, "--place", "REQUIREMENT=PATH|NUMBER")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -16,15 +16,15 @@ from gitmesh.app.errors import (
     unknown_name_error,
 )
 from gitmesh.app.workspace.arguments import (
-    check_pin,
-    check_provider,
     check_setting_key,
     lookup_requirement,
     parse_place,
     parse_value,
+    pinnable_provider,
     placeable_requirement,
     require_assignment,
     require_module,
+    require_provider,
 )
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.workspace.checkout import Checkout
@@ -34,27 +34,36 @@ from gitmesh.app.workspace.request_edits import rename_in_requests, request_chan
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
-from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
 from gitmesh.core.model.route import is_certificate_key
+from gitmesh.core.resolve.resolver import used_requirements
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
 
 
-def unassign_module(checkout: Checkout, module: str, node: str) -> MeshEdit:
+def unassign_module(checkout: Checkout, assignment: Assignment) -> MeshEdit:
     """Return the edit that removes an assignment. Raises RefusedError if other assignments need it."""
-    path = f"assignments/{node}/{module}.yaml"
+    id_, node = assignment.id, assignment.node
+    path = f"assignments/{node}/{assignment.module}.yaml"
     if path not in checkout.files:
-        assignment = require_assignment(checkout, f"{module}@{node}")
         raise CommandError(
             f"{assignment.id} is defined by the spread {assignment.at.file}\n"
             f"  to exclude this node, add `except: [{node}]` to that file"
         )
-    id_ = f"{module}@{node}"
     changes = {path: None, **rename_in_requests(checkout, {id_: None})}
     if consumers := _consumers(checkout, id_):
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
     notes = [f"{each} stops using `{name}`" for each, name in consumers]
-    return MeshEdit(checkout, changes, [], [*notes, f"the data of {id_} stays on {node}"])
+    notes.append(f"the directories and databases of {id_} are kept until you run `gitmesh purge`")
+    return MeshEdit(checkout, changes, [], [*notes, *_deleted_volume_warnings(checkout.mesh, assignment)])
+
+
+def _deleted_volume_warnings(mesh: Mesh, assignment: Assignment) -> list[str]:
+    warning = f"warning: deploying this change deletes the volumes of {assignment.id}"
+    if assignment.module not in mesh.modules:
+        return [f"{warning}, if it has any"]
+    volumes = [each.name for each in used_requirements(mesh, assignment) if each.contract == "volume"]
+    return [f"{warning}: {', '.join(volumes)}"] if volumes else []
 
 
 def _check_consumers_disconnect(before: Checkout, after: Checkout, id_: str) -> None:
@@ -66,7 +75,7 @@ def _check_consumers_disconnect(before: Checkout, after: Checkout, id_: str) -> 
         if name not in old[each].automatic or name in new[each].automatic
     ]
     if lines:
-        last = "nothing was written; give these consumers another provider or unassign them first"
+        last = "nothing was written; give these consumers another provider or remove them first"
         raise RefusedError("\n".join((f"{id_} is still used:", *lines, last)))
 
 
@@ -95,7 +104,7 @@ def _consumers(checkout: Checkout, id_: str) -> list[tuple[str, str]]:
 
 def set_assignment_value(
     checkout: Checkout,
-    id_: str,
+    name: str,
     key: str,
     value: Json,
     convert: Callable[[Mesh, Module, str, Json], Json] = parse_value,
@@ -104,6 +113,7 @@ def set_assignment_value(
 
     By default `value` is command-line text. For a Python value, pass `validate_value` as `convert`.
     """
+    id_ = require_assignment(checkout, name).id
     draft, module = open_assignment(checkout, id_)
     if value is None:
         if not draft.has_entry("values", key):
@@ -114,6 +124,21 @@ def set_assignment_value(
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
     return _without_unused_secrets(draft_edit(draft, id_), module, key)
+
+
+def set_values(
+    checkout: Checkout, owner: str, values: Mapping[str, Json], label: str | None = None
+) -> MeshEdit:
+    """Return one edit that sets all `values` for `owner`, an assignment's ID or a whole module."""
+    edit = MeshEdit(checkout, {})
+    for key, value in values.items():
+        current = checkout.with_files(edit.changes) if edit.changes else checkout
+        if "@" in owner:
+            step = set_assignment_value(current, owner, key, value)
+        else:
+            step = set_shared_value(current, owner, key, value, label)
+        edit = MeshEdit(checkout, {**edit.changes, **step.changes}, step.about, [*edit.notes, *step.notes])
+    return edit
 
 
 def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdit:
@@ -178,7 +203,8 @@ def pin_provider(
 ) -> MeshEdit:
     """Return the edit that pins each (assignment, requirement) to `provider`, or unpins it for None."""
     drafts: dict[str, AssignmentDraft] = {}
-    for id_, name in requirements:
+    for service, name in requirements:
+        id_ = require_assignment(checkout, service).id
         opened, module = open_assignment(checkout, id_)
         draft = drafts.setdefault(id_, opened)
         if provider is None:
@@ -186,7 +212,7 @@ def pin_provider(
                 lookup_requirement(module, name)
             draft.drop(["pins", name])
             continue
-        check_pin(checkout.mesh, module, name, provider)
+        provider = pinnable_provider(checkout.mesh, module, name, provider)
         draft.put(["pins", name], provider)
         if checkout.record.of(id_).providers.get(name, provider) != provider:
             draft.drop_used_confirmations(id_, name)
@@ -197,6 +223,7 @@ def pin_provider(
 
 def place_requirement(checkout: Checkout, assignment: str, requirement: str, where: str | None) -> MeshEdit:
     """Return the edit that sets a host path or port, or restores the default if `where` is None."""
+    assignment = require_assignment(checkout, assignment).id
     draft, module = open_assignment(checkout, assignment)
     if where is None:
         if not draft.has_entry("place", requirement):
@@ -216,7 +243,7 @@ def choose_default_provider(checkout: Checkout, contract: str, provider: str, la
     mesh = checkout.mesh
     if contract not in mesh.contracts:
         raise unknown_name_error("contract", contract, mesh.contracts, mesh.broken)
-    check_provider(mesh, contract, provider)
+    provider = require_provider(mesh, contract, provider)
     if "mesh.yaml" not in checkout.files:
         raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
     _check_label(mesh, label)

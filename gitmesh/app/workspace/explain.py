@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error
+from gitmesh.app.names import select_id
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.core.model.container_settings import configured_module, settings_of
@@ -18,7 +19,7 @@ from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks
 def explain_subject(
     checkout: Checkout, subject: str
 ) -> tuple[Sequence[Explanation] | None, Sequence[Refusal]]:
-    """Return the explanations and the refusals for `module@node[.requirement[.field]]`.
+    """Return the explanations and the refusals for `NAME[@NODE][.REQUIREMENT[.FIELD]]`.
 
     If a file cannot be loaded, any value may depend on it, so the result is None and all refusals. Raises
     UsageError for an unknown name, and CommandError if the module itself is invalid.
@@ -73,9 +74,8 @@ def _parse_subject(
     """Split `subject` into a known assignment, an optional requirement and an optional field."""
     assignment, _, rest = subject.partition(".")
     requirement, _, field = rest.partition(".")
-    assigned = mesh.assignments.get(assignment)
-    if assigned is None:
-        raise unknown_name_error("assignment", assignment, mesh.assignments, refusals)
+    assignment = select_id(assignment, mesh.assignments, "service", refused=refusals)
+    assigned = mesh.assignments[assignment]
     module = mesh.modules.get(assigned.module)
     if module is None:
         raise CommandError(f"the module `{assigned.module}` cannot be read", "gitmesh check")

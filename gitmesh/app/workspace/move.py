@@ -13,6 +13,7 @@ from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
+from gitmesh.core.model.wording import closest_match, first_and_more
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 
@@ -20,17 +21,25 @@ from gitmesh.repo.yaml.edit import put
 def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:
     """Return the edit for `gitmesh move`. If `name` and `to` are both modules, it is a rename."""
     mesh = checkout.mesh
-    if name in mesh.modules and to in mesh.nodes and f"modules/{to}/module.yaml" not in checkout.files:
-        ids = [id_ for id_ in mesh.assignments if module_of(id_) == name]
-        if len(ids) != 1:
-            fix = f"gitmesh move {name}@NODE {to}" if ids else f"gitmesh assign {name} {to}"
-            raise UsageError(f"`{name}` is assigned to {len(ids) or 'no'} nodes", fix)
-        name = ids[0]
-    return (move_assignment if "@" in name else rename_module)(checkout, name, to)
+    if "@" in name or "@" in to:
+        return move_assignment(checkout, name, to)
+    if f"modules/{to}/module.yaml" in checkout.files or name in mesh.nodes.keys() - mesh.modules.keys():
+        return rename_module(checkout, name, to)
+    if to in mesh.nodes:
+        return move_assignment(checkout, name, to)
+    if to in mesh.modules:
+        return rename_module(checkout, name, to)
+    raise UsageError(
+        f"unknown node `{to}`; available: {first_and_more(sorted(mesh.nodes))}\n"
+        f"to rename the module instead, first run: git mv modules/{name} modules/{to}",
+        f"gitmesh move {name} {closest_match(to, mesh.nodes) or 'NODE'}",
+    )
 
 
 def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
     """Return the edit that moves an assignment. `to` is a node or the new assignment ID."""
+    if assignment not in checkout.record.assignments:  # a deployed one may have been moved by hand
+        assignment = require_assignment(checkout, assignment).id
     new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
     _check_move(checkout, assignment, new)
     changes = rename_in_files(checkout, {assignment: new})
@@ -47,8 +56,6 @@ def _check_move(checkout: Checkout, old: str, new: str) -> None:
     if old == new:
         raise UsageError(f"{old} is already on `{node}`")
     if old not in mesh.assignments:
-        if old not in checkout.record.assignments:
-            require_assignment(checkout, old)
         if new not in mesh.assignments:
             raise UsageError(
                 f"{old} was removed, and {new} does not exist", f"gitmesh assign {module} {node}"

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
-from gitmesh.app.workspace.arguments import check_node_exists, require_module
+from gitmesh.app.names import candidates_hint, matching_ids, select_id
+from gitmesh.app.workspace.arguments import check_node_exists, known_services, require_module
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.contract.json_schema import contract_schema
 from gitmesh.core.model.mesh import Json, Mesh
@@ -30,8 +31,11 @@ def find_schema(repo: Path | None, subject: str, name: str | None) -> Mapping[st
         if found is None:
             raise UsageError(f"`{subject}` is not a file that gitmesh reads", "gitmesh schema")
         return found
-    message = f"unknown file kind `{subject}`{did_you_mean(subject, validate.KINDS)}"
-    raise UsageError(message, "gitmesh schema")
+    services = known_services(repo)
+    if matching_ids(subject, services):
+        return _find_assignment_schema(open_mesh(repo).mesh, select_id(subject, services, "service"))
+    hint = did_you_mean(subject, validate.KINDS) or (candidates_hint(subject, services) if services else "")
+    raise UsageError(f"unknown file kind or service `{subject}`{hint}", "gitmesh schema")
 
 
 def _find_contract_schema(mesh: Mesh, name: str) -> Mapping[str, Json]:

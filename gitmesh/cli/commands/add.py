@@ -13,6 +13,7 @@ from gitmesh.app.add import AddRequest, AddResult, add_service, mark_password_sh
 from gitmesh.app.add_draft import suitability_table
 from gitmesh.app.add_wiring import Connection
 from gitmesh.app.errors import UsageError
+from gitmesh.app.names import with_node
 from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
@@ -28,8 +29,8 @@ from gitmesh.report.safe import safe
 from gitmesh.trust.secret import Secret
 
 
-@click.command(epilog="Example: gitmesh add gitea --node athens --set web.name=git.example.org")
-@click.argument("name", required=False, shell_complete=completers.addable_modules)
+@click.command(epilog="Example: gitmesh add gitea@athens --set web.name=git.example.org")
+@click.argument("name", metavar="[NAME[@NODE]]", required=False, shell_complete=completers.addable_modules)
 @click.option(
     "--node", shell_complete=completers.nodes, help="Node to run the service on, if several are suitable."
 )
@@ -82,10 +83,11 @@ def add(
                 raise UsageError("the module's NAME is missing", "gitmesh add  # lists the modules")
             _print_listing(list_entries(), form)
             return
+        name, _, node = with_node(name, node).partition("@")
         request = AddRequest(
             folder=open_mesh(repo).require_settings().folder,
             name=name,
-            node=node,
+            node=node or None,
             wishes=AssignOptions(auto_use=auto_use, **options),
             wait_minutes=wait,
             vault_host=on,

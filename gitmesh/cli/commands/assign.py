@@ -8,20 +8,21 @@ from typing import Any
 import click
 
 from gitmesh.app.bundled import assign_with_copy
+from gitmesh.app.workspace.arguments import assignment_target
 from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
-from gitmesh.cli.options import format_option, reject_assignment_id, repo_option
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import pr_option
 
 
-@click.command(epilog="Example: gitmesh assign gitea athens --use smtp --set web.name=git.example.org")
-@click.argument("module", callback=reject_assignment_id, shell_complete=completers.modules)
-@click.argument("node", shell_complete=completers.nodes)
+@click.command(epilog="Example: gitmesh assign gitea@athens --use smtp --set web.name=git.example.org")
+@click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.modules)
+@click.argument("node", required=False, shell_complete=completers.nodes)
 @assign_options
 @click.option(
     "--fresh",
@@ -38,7 +39,7 @@ from gitmesh.cli.pr_option import pr_option
 @pr_option
 @repo_option
 @format_option
-def assign(module: str, node: str, repo: Path | None, form: str, **options: Any) -> None:
+def assign(module: str, node: str | None, repo: Path | None, form: str, **options: Any) -> None:
     """Assign a module to a node, or edit the assignment.
 
     In a terminal, you are prompted for missing values, and for a provider if several can satisfy a
@@ -48,7 +49,7 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: Any)
 
     If the mesh lacks the module, the bundled one is copied in, as by `gitmesh add`.
 
-    The public name defaults to MODULE.DOMAIN. Change it later with `gitmesh set`.
+    The public name defaults to NAME.DOMAIN. Change it later with `gitmesh set`.
 
     A new assignment file has a comment for each available setting, so that branches that change different
     settings merge cleanly. Run the command without options to add missing comments to an existing file.
@@ -56,7 +57,9 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: Any)
     with report_errors_as(form):
         wishes = AssignOptions(**options)
         prompter = TerminalPrompter() if is_interactive() and form == "text" else None
-        edit, fresh_notes = assign_with_copy(open_to_edit(repo), module, node, wishes, prompter=prompter)
+        checkout = open_to_edit(repo)
+        module, node = assignment_target(checkout, module, node)
+        edit, fresh_notes = assign_with_copy(checkout, module, node, wishes, prompter=prompter)
         save_and_print(edit, form)
         if fresh_notes and form == "text" and not edit.checkout.differing(edit.changes):
             click.echo("\n".join(fresh_notes))

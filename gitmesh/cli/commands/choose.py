@@ -30,7 +30,7 @@ from gitmesh.cli.pr_option import pr_option
 def choose(contract: str, provider: str, label: str | None, repo: Path | None, form: str) -> None:
     """Set the default provider for a contract.
 
-    Write PROVIDER as MODULE@NODE. A pin, or a provider on the consumer's own node, takes precedence. A
+    Write PROVIDER as NAME[@NODE]. A pin, or a provider on the consumer's own node, takes precedence. A
     label's choice overrides the mesh-wide choice. Choices are stored in choose.d/.
 
     With format 0.3.0 or later, a PostgreSQL or MariaDB database that changes provider is copied

@@ -21,7 +21,8 @@ class _StopsAtCommand(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert an omitted `--` before the second positional argument or a database client's option."""
         options = [each for each in self.get_params(ctx) if isinstance(each, click.Option)]
-        own = {name for each in options for name in each.opts}
+        # After --db, a separate -i or -t is an option of the database client.
+        own = ({name for each in options for name in each.opts} - {"-i", "-t"}) | {"-it", "-ti"}
         with_value = {name for each in options if not each.is_flag for name in each.opts}
         pairs = enumerate(pairwise(["", *takewhile(lambda each: each != "--", args)]))
         words = [
@@ -40,6 +41,12 @@ class _StopsAtCommand(click.Command):
 @click.argument("command", nargs=-1, metavar="[-- COMMAND]")
 @click.option("--db", is_flag=True, help="Open the service's PostgreSQL, MariaDB or Redis client.")
 @click.option("--user", "-u", metavar="USER", help="Run as this user or UID. Default: the container's user.")
+@click.option(
+    "--interactive", "-i", is_flag=True, expose_value=False, help="Pass on standard input (the default)."
+)
+@click.option(
+    "--tty", "-t", is_flag=True, expose_value=False, help="Use a terminal if there is one (the default)."
+)
 def exec_(
     name: str,
     command: tuple[str, ...],

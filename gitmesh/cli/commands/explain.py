@@ -14,13 +14,15 @@ from gitmesh.cli.completers import explain_topics
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import supports_colour
+from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.wording import closest_match
 from gitmesh.report import page
 
 
 @click.command(epilog="Example: gitmesh explain gitea@athens.database.password")
 @click.argument(
-    "code", metavar="[CODE|ASSIGNMENT[.REQUIREMENT[.FIELD]]]", required=False, shell_complete=explain_topics
+    "code", metavar="[CODE|NAME[@NODE][.REQUIREMENT[.FIELD]]]", required=False, shell_complete=explain_topics
 )
 @repo_option
 @format_option
@@ -30,17 +32,30 @@ def explain(code: str | None, repo: Path | None, form: str) -> None:
     With a CODE, prints its meaning and how to fix the problem. The page is formatted in a terminal and plain
     Markdown in a pipe. Without an argument, lists all refusal codes.
 
-    With an ASSIGNMENT, shows the provider of each requirement, the rule that selected it, the other
+    With a service's NAME, shows the provider of each requirement, the rule that selected it, the other
     candidates and the recorded values. Secrets are never shown. Logins and values that come from a backend
     are also hidden; the output names the party that supplies them.
     """
     with report_errors_as(form):
         if code is None:
             _print_codes(form)
-        elif "@" in code:
+        elif _names_service(code.strip(), repo):
             _explain_assignment(code.strip(), repo, form)
         else:
             _explain_code(code, form)
+
+
+def _names_service(subject: str, repo: Path | None) -> bool:
+    """Return whether `subject` is closer to a service's name than to a code. An exact code always wins."""
+    codes = [*(each.value for each in Code), *pages.reasons()]
+    if subject in codes:
+        return False
+    if "@" in subject:
+        return True
+    from gitmesh.app.workspace.arguments import known_services
+
+    modules = {module_of(id_) for id_ in known_services(repo)}
+    return closest_match(assignment_of(subject).lower(), [*codes, *modules]) in modules
 
 
 def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
@@ -67,9 +82,7 @@ def _explain_code(code: str, form: str) -> None:
     code = code.strip().removeprefix("refused[").removesuffix("]").lower().replace("_", "-")
     known = [each.value for each in Code]
     if "." in code.strip("."):
-        raise UsageError(
-            f"`{code}` is neither a code nor an assignment", f"gitmesh explain MODULE@NODE.{code}"
-        )
+        raise UsageError(f"`{code}` is neither a code nor a service", f"gitmesh explain NAME.{code}")
     if code not in known and code not in pages.reasons():
         known += pages.reasons()
         words = [each for each in known if code and code in each.split("-")]

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError, unknown_name_error
+from gitmesh.app.errors import CommandError
+from gitmesh.app.names import matching_ids, select_id
 from gitmesh.cli.completers import assignments
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -17,13 +18,13 @@ from gitmesh.cli.output.terminal import supports_colour
 
 
 @click.command(epilog="Example: gitmesh graph gitea@athens --format dot > gitea.dot")
-@click.argument("assignment", required=False, shell_complete=assignments)
+@click.argument("assignment", metavar="[NAME[@NODE]]", required=False, shell_complete=assignments)
 @repo_option
 @make_format_option("mermaid", "dot", "svg", "json", help_="Output format. The svg format requires Graphviz.")
 def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     """Draw the dependencies between services.
 
-    Draws the whole mesh, or one ASSIGNMENT with its neighbours. A dashed line marks a dependency that
+    Draws the whole mesh, or one service with its neighbours. A dashed line marks a dependency that
     includes a credential or waits for a value from its provider. In a large graph, a module on many nodes is
     drawn as one box; JSON output is always complete.
 
@@ -39,8 +40,9 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
         known = checkout.mesh.assignments
         resolution, refusals = checkout.resolve()
         if assignment is not None and assignment not in known:
-            report_unreadable_files(checkout)
-            raise unknown_name_error("assignment", assignment, known, refusals)
+            if not matching_ids(assignment, known):
+                report_unreadable_files(checkout)
+            assignment = select_id(assignment, known, "service", refused=refusals)
     if refusals:
         if form == "json":
             click.echo(json.dumps(refused_result(refusals, checkout.files, checkout.commit, checkout.where)))

@@ -20,6 +20,7 @@ from gitmesh.app.image_updates import (
     select_for_tag,
     updated_definitions,
 )
+from gitmesh.app.workspace.arguments import whole_module
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.cli import completers
@@ -30,6 +31,7 @@ from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
 from gitmesh.cli.pr_option import pr_option
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, pin_image, update_image
@@ -38,7 +40,7 @@ from gitmesh.report import plan
 from gitmesh.report.edit_result import edit_result_json
 from gitmesh.report.safe import safe
 
-_modules = click.argument("modules", nargs=-1, metavar="[MODULE]…", shell_complete=completers.modules)
+_modules = click.argument("modules", nargs=-1, metavar="[NAME]…", shell_complete=completers.modules)
 
 
 @click.group(epilog="Example: gitmesh image update gitea")
@@ -54,7 +56,7 @@ def image() -> None:
 def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     """Pin images to the current digest of their tag.
 
-    Without MODULE, pins only the images that have no digest. With MODULE, pins all images of that module
+    Without NAME, pins only the images that have no digest. With NAME, pins all images of that module
     again, which is required after you edit a tag.
     """
     _run_lookups(repo, modules, pin_image if modules else complete_image, form, writes=True)
@@ -85,7 +87,7 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
 
 
 @image.command("set", epilog="Example: gitmesh image set notes 1.4.2")
-@click.argument("module", shell_complete=completers.modules)
+@click.argument("module", metavar="NAME", shell_complete=completers.modules)
 @click.argument("tag")
 @click.option(
     "--container",
@@ -105,6 +107,7 @@ def set_tag(module: str, tag: str, containers: tuple[str, ...], repo: Path | Non
     """
     with report_errors_as(form):
         before = open_for_images(repo)
+        module = whole_module(before, module)
         lines, lookup = select_for_tag(before, module, tag, containers)
     _report_lookups(before, lines, lookup, form, modules=[module], writes=True)
 
@@ -114,6 +117,7 @@ def _run_lookups(
 ) -> None:
     with report_errors_as(form):
         before = open_for_images(repo)
+        modules = [whole_module(before, each) if writes else module_of(each) for each in modules]
         lines = list(module_images(before, modules))
     _report_lookups(before, lines, lookup, form, modules=modules, writes=writes)
 
@@ -140,7 +144,7 @@ def _report_lookups(
     else:
         _print_lookups(found, modules, writes=writes)
         if lookup is complete_image and not changes and not found.errors:
-            click.echo("if you edited a tag, specify its module: gitmesh image pin MODULE")
+            click.echo("if you edited a tag, specify its module: gitmesh image pin NAME")
         for path in changes:
             click.echo(f"wrote {path}")
         if changes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -27,6 +28,7 @@ _DEFAULT_LINES = 100
     metavar="TIME",
     help="Show entries since TIME, such as 10m, 2h, 12:30 or 2027-01-31. Default: the last 100 lines.",
 )
+@click.option("--tail", "-n", type=click.IntRange(0), metavar="N", help="Show only the last N entries.")
 @format_option
 def logs(
     name: str,
@@ -37,6 +39,7 @@ def logs(
     root: Path,
     follow: bool,
     since: str | None,
+    tail: int | None,
     form: str,
 ) -> None:
     """Show a service's logs.
@@ -47,15 +50,28 @@ def logs(
     """
     target = Target.of(name, on, root, repo, credentials)
     given = (container and f"--container={container}", since and f"--since={since}", "--follow" * follow)
-    forward_if_remote(target, "logs", *given, f"--format={form}")
+    forward_if_remote(target, "logs", *given, None if tail is None else f"--tail={tail}", f"--format={form}")
     matches = service_journal_matches(root, target.name, container)
-    ago = since is not None and re.fullmatch(r"(\d+ ?[a-z]+ ?)+", since) and not since.endswith("ago")
-    options = [f"--lines={_DEFAULT_LINES}" if since is None else f"--since={'-' if ago else ''}{since}"]
-    options += ["--output=json"] if form == "json" else ["--no-hostname"]
-    command = ["journalctl", "--no-pager", *options, *["--follow"] * follow, *matches]
+    output = "--output=json" if form == "json" else "--no-hostname"
     try:
+        start = _start_option(matches, since, tail)
+        command = ["journalctl", "--no-pager", start, output, *["--follow"] * follow, *matches]
         sys.exit(subprocess.run(command, check=False).returncode)
     except FileNotFoundError:
         raise CommandError(
             "this machine has no systemd journal, so gitmesh runs no services on it", "gitmesh doctor"
         ) from None
+
+
+def _start_option(matches: Sequence[str], since: str | None, tail: int | None) -> str:
+    """Return the journalctl option that selects the first entry to show."""
+    if since is None:
+        return f"--lines={_DEFAULT_LINES if tail is None else tail}"
+    ago = re.fullmatch(r"(\d+ ?[a-z]+ ?)+", since) and not since.endswith("ago")
+    from_time = f"--since={'-' if ago else ''}{since}"
+    if tail is None:
+        return from_time
+    # Given both limits, some versions of journalctl show the oldest entries. Pass only the stricter one.
+    count = ["journalctl", "--quiet", "--output=json", from_time, f"--lines={tail}", *matches]
+    counted = subprocess.run(count, capture_output=True, check=False)
+    return f"--lines={tail}" if len(counted.stdout.splitlines()) == tail else from_time

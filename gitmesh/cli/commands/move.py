@@ -16,23 +16,22 @@ from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh move gitea@athens delphi")
-@click.argument("assignment", metavar="ASSIGNMENT|MODULE", shell_complete=completers.assignments_and_modules)
-@click.argument("to", metavar="NODE|NAME", shell_complete=completers.nodes)
+@click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
+@click.argument("to", metavar="NODE|NEW-NAME", shell_complete=completers.nodes)
 @pr_option
 @repo_option
 @format_option
 def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     """Move a service to another node, or rename a module.
 
-    Moves ASSIGNMENT to NODE with its identity, values and consumers, so its databases and logins do not
+    Moves the service to NODE with its identity, values and consumers, so its databases and logins do not
     change. When the commit is deployed, the nodes copy its directories while it runs, and stop it only for
-    the handover. The old copy is kept until you purge it. If a module has only one assignment, its name is
-    enough.
+    the handover. The old copy is kept until you purge it.
 
     Git, the vault and the edge need a manual copy, as do all services if `gitmesh` in mesh.yaml is older than
     0.3.0. `gitmesh plan` shows which data moves automatically.
 
-    With MODULE and NAME, updates every reference to a module whose folder you renamed to NAME.
+    With NEW-NAME, updates every reference to a module whose folder you already renamed.
 
     If you already renamed some files by hand, only the remaining changes are written. Commit all the changes
     together.

@@ -14,14 +14,14 @@ from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh pin gitea@athens database postgres@sparta")
-@click.argument("assignment", shell_complete=completers.assignments)
+@click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments)
 @click.argument("requirement", shell_complete=completers.pinnable_requirements)
 @click.argument("provider", required=False, shell_complete=completers.providers)
 @click.option("--unset", is_flag=True, help="Remove the pin.")
 @click.option(
     "--also",
     multiple=True,
-    metavar="ASSIGNMENT.REQUIREMENT",
+    metavar="NAME[@NODE].REQUIREMENT",
     help="Pin another requirement to the same provider. Can be repeated.",
 )
 @pr_option
@@ -38,7 +38,7 @@ def pin(
 ) -> None:
     """Pin a service's requirement to a provider.
 
-    Write ASSIGNMENT and PROVIDER as module@node. Pass --unset instead of PROVIDER to remove the pin. With
+    PROVIDER is also written as NAME[@NODE]. Pass --unset instead of PROVIDER to remove the pin. With
     --also, either all the pins are written or none is.
 
     With format 0.3.0 or later, a PostgreSQL or MariaDB database that changes provider is copied
@@ -59,5 +59,5 @@ def pin(
 def _split_requirement_id(text: str) -> tuple[str, str]:
     id_, dot, name = text.partition(".")
     if not (id_ and dot and name):
-        raise UsageError("--also takes ASSIGNMENT.REQUIREMENT, such as gitea@athens.database")
+        raise UsageError("--also takes NAME[@NODE].REQUIREMENT, such as gitea@athens.database")
     return id_, name

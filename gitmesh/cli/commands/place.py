@@ -17,7 +17,7 @@ from gitmesh.cli.pr_option import pr_option
 
 
 @click.command(epilog="Example: gitmesh place gitea@athens data /mnt/disk2/gitea")
-@click.argument("assignment", shell_complete=completers.assignments)
+@click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments)
 @click.argument("requirement", shell_complete=completers.placeable_requirements)
 @click.argument("where", metavar="PATH|NUMBER", required=False)
 @click.option("--unset", is_flag=True, help="Return to the default path or port.")

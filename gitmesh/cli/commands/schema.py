@@ -27,7 +27,7 @@ def _complete_subjects(ctx: click.Context, _: click.Parameter, incomplete: str) 
 
 
 @click.command(epilog="Example: gitmesh schema gitea@athens")
-@click.argument("what", required=False, metavar="[KIND|ASSIGNMENT|FILE]", shell_complete=_complete_subjects)
+@click.argument("what", required=False, metavar="[KIND|NAME[@NODE]|FILE]", shell_complete=_complete_subjects)
 @click.argument("name", required=False, metavar="[CONTRACT]")
 @click.option("--write", is_flag=True, help="Write all of the mesh's schemas for use in an editor.")
 @repo_option
@@ -36,7 +36,7 @@ def schema(what: str | None, name: str | None, write: bool, repo: Path | None) -
 
     Without arguments, lists the kinds of file. With KIND, prints the schema for that kind.
 
-    The schema for an ASSIGNMENT (module@node) or a FILE in the mesh repository includes this mesh's types,
+    The schema for a service or a FILE in the mesh repository includes this mesh's types,
     providers and names. `contract CONTRACT` prints the schema of a contract's parameters and results.
     """
     if write:

@@ -8,16 +8,15 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_edits import set_assignment_value, set_shared_value
+from gitmesh.app.workspace.arguments import require_assignment, whole_module
+from gitmesh.app.workspace.assignment_edits import set_values
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.cli.pr_option import pr_option
-from gitmesh.core.model.mesh import Json
 
 
 class _TakesDashedValues(click.Command):
@@ -33,26 +32,31 @@ class _TakesDashedValues(click.Command):
     "set",
     cls=_TakesDashedValues,
     context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]},
-    epilog="Example: gitmesh set gitea@athens web.name git.example.org",
+    epilog="Example: gitmesh set gitea web.name=git.example.org env.TZ=UTC",
 )
-@click.argument("assignment", metavar="ASSIGNMENT|MODULE", shell_complete=completers.assignments_and_modules)
-@click.argument("key", shell_complete=completers.keys)
-@click.argument("value", type=click.UNPROCESSED, required=False)
+@click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
+@click.argument(
+    "words",
+    metavar="KEY=VALUE...",
+    nargs=-1,
+    required=True,
+    type=click.UNPROCESSED,
+    shell_complete=completers.keys,
+)
 @click.option("--unset", is_flag=True, help="Remove the value from the assignment, label or mesh.")
 @click.option(
     "--secret",
     is_flag=True,
     help="Read env.NAME or web.certificate from a prompt or standard input, and encrypt it for the vault.",
 )
-@click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of MODULE.")
-@click.option("--label", metavar="LABEL", help="Set the value for MODULE on nodes with this label.")
+@click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of NAME.")
+@click.option("--label", metavar="LABEL", help="Set the value for NAME on nodes with this label.")
 @pr_option
 @repo_option
 @format_option
 def set_value(
     assignment: str,
-    key: str,
-    value: str | None,
+    words: tuple[str, ...],
     unset: bool,
     secret: bool,
     for_mesh: bool,
@@ -62,9 +66,9 @@ def set_value(
 ) -> None:
     """Set or remove a service's configuration value.
 
-    Write ASSIGNMENT as module@node, or omit @node if the module has one assignment. KEY is a requirement,
-    such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects a string, VALUE is
-    parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list with commas.
+    KEY is a requirement, such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects
+    a string, VALUE is parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list
+    with commas. If any value is invalid, none is written. --secret and --unset take one KEY without a value.
 
     A route such as `web` also has the parameters sign-in, groups, public-paths, private-paths, allow,
     aliases, redirects, path, strip-path and certificate.
@@ -73,38 +77,52 @@ def set_value(
     requirement. `limits.memory`, `limits.cpus` and `limits.nofile` set resource limits. These keys apply to
     all containers of the service. For one container, add its name, as in `worker.limits.memory`.
 
-    With --mesh or --label, pass a MODULE to write a shared value to values/MODULE.yaml. An assignment's own
+    With --mesh or --label, the value is shared and written to values/NAME.yaml. An assignment's own
     value overrides a label's value, which overrides the mesh's value.
     """
     with report_errors_as(form):
-        if secret and (unset or value is not None):
-            raise UsageError(
-                "--secret reads the value from a prompt or standard input\nomit VALUE and --unset"
-            )
-        if not secret and unset is (value is not None):
-            raise UsageError(
-                "pass either VALUE, as its own argument, or --unset", "gitmesh set ASSIGNMENT KEY VALUE"
-            )
+        values = _parse_values(words, unset=unset, secret=secret)
         if for_mesh and label is not None:
             raise UsageError("--mesh and --label cannot be combined")
         checkout = open_to_edit(repo)
         shared = for_mesh or label is not None
-        if not shared and len(found := checkout.assignments_of(assignment)) == 1:
-            assignment = found[0].id
-
-        def put(given: Json) -> MeshEdit:
-            if shared:
-                return set_shared_value(checkout, assignment, key, given, label)
-            return set_assignment_value(checkout, assignment, key, given)
-
+        owner = whole_module(checkout, assignment) if shared else require_assignment(checkout, assignment).id
         if secret:
             from gitmesh.app.keys.secret_variable import set_secret_variable
             from gitmesh.host.node.memory import protect_process_memory
 
             protect_process_memory()
+            (key,) = values
             edit = set_secret_variable(
-                checkout, assignment, key, put, lambda: read_secret_input(key, None, stdin=False, keep=False)
+                checkout,
+                owner,
+                key,
+                lambda value: set_values(checkout, owner, {key: value}, label),
+                lambda: read_secret_input(key, None, stdin=False, keep=False),
             )
         else:
-            edit = put(value)
+            edit = set_values(checkout, owner, values, label)
         save_and_print(edit, form)
+
+
+def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[str, str | None]:
+    """Parse `KEY=VALUE...`, `KEY VALUE` or a lone KEY. Errors repeat no word, which may be a secret."""
+    starts_with_key = "=" not in words[0]
+    if secret and (unset or len(words) > 1 or not starts_with_key):
+        raise UsageError("--secret reads the value from a prompt or standard input\nomit VALUE and --unset")
+    if (secret or unset) and len(words) == 1:
+        return {words[0]: None}
+    if starts_with_key and len(words) == 2 and not unset:
+        return {words[0]: words[1]}
+    values: dict[str, str | None] = {}
+    for word in words:
+        key, equals, value = word.partition("=")
+        if unset or not (key and equals):
+            raise UsageError(
+                "pass either KEY=VALUE pairs, or one KEY with --unset\nquote a value that contains spaces",
+                "gitmesh set NAME KEY=VALUE",
+            )
+        if key in values:
+            raise UsageError("the same KEY was given twice\nto set a list, separate its items with commas")
+        values[key] = value
+    return values

@@ -157,7 +157,7 @@ def test_unsetting_absent_value_writes_nothing(mesh: Path) -> None:
     assert done.output == f"{GITEA} is already up to date; nothing was written\n"
     for wrong in (["workers"], ["workers", "4", "--unset"]):
         done = gitmesh("set", "gitea@athens", *wrong)
-        assert done.exit_code == 2 and "either VALUE" in done.output
+        assert done.exit_code == 2 and "either KEY=VALUE" in done.output
     done = gitmesh("set", "gitea@athens", "wokers", "--unset")
     assert done.exit_code == 2 and "did you mean `workers`?" in done.output
     assert files(mesh) == before
@@ -308,7 +308,9 @@ def test_invalid_node_file_blocks_edit(tmp_path: Path, words: str) -> None:
 def test_unassign_removes_file_and_mentions_data(mesh: Path) -> None:
     done = gitmesh("unassign", "gitea", "athens")
     assert done.exit_code == 0, done.output
-    assert done.output.startswith(f"removed {GITEA}\n  the data of gitea@athens stays on athens\n")
+    assert done.output.startswith(
+        f"removed {GITEA}\n  the directories and databases of gitea@athens are kept"
+    )
     assert not (mesh / GITEA).exists() and not (mesh / "assignments/athens").exists()
 
 
@@ -374,16 +376,15 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
             "assign gitea athens --use nothing",
             "`gitea` has no requirement `nothing`; available: `database`, ",
         ),
-        ("unassign gitea delphi", "`gitea` is not assigned to `delphi`; did you mean"),
-        ("pin gitea database postgres@sparta", "MODULE@NODE, such as `gitea@athens`"),
+        ("unassign gitea delphi", "did you mean `gitea@athens`"),
         ("assign athens gitea", "`athens` is a node, not a module"),
-        ("pin gitea@delphi database postgres@sparta", "`gitea` is not assigned to `delphi`"),
-        ("pin gitea@athens database postgres@sparty", "`postgres@sparty` is not an assignment that provides"),
-        ("pin gitea@athens database caddy@delphi", "`caddy@delphi` does not provide `postgres-database`; "),
+        ("pin gitea@delphi database postgres@sparta", "did you mean `gitea@athens`"),
+        ("pin gitea@athens database postgres@sparty", "did you mean `postgres@sparta`"),
+        ("pin gitea@athens database caddy@delphi", "available: postgres@delphi, "),
         ("pin gitea@athens key gitmesh-vault@delphi", "come from the holder of `mesh-vault`"),
         ("pin gitea@athens http postgres@sparta", "satisfied by the host and has no provider to pin"),
         ("choose postgres-databse postgres@sparta", "did you mean `postgres-database`?"),
-        ("choose postgres-database caddy@delphi", "`caddy@delphi` does not provide"),
+        ("choose postgres-database caddy@delphi", "available: postgres@delphi, "),
         ("set gitea@athens worker 4", "has no setting `worker`; did you mean `workers`?"),
         ("set gitea@athens web 4", "has no setting `web`; available: `web.name`, "),
         ("set gitea@athens key GMCANARY", "cannot set `key`"),

@@ -99,7 +99,7 @@ def test_rotations_and_supplied_secrets_follow_move(mesh: Path) -> None:
     [
         (("gitea@athens", "athens"), 2, "gitea@athens is already on `athens`"),
         (("gitea@athens", "spartaa"), 2, "unknown node `spartaa`; did you mean `sparta`?"),
-        (("gitae@athens", "sparta"), 2, "unknown module `gitae`; did you mean `gitea`?"),
+        (("gitae@athens", "sparta"), 2, "did you mean `gitea@athens`?"),
         (("postgres@sparta", "delphi"), 2, "`postgres` is already assigned to `delphi`"),
     ],
 )
@@ -248,7 +248,7 @@ def test_edits_are_reported_as_json(
     ("arguments", "left"),
     [
         (("move", "gitea@athens", "sparta"), "gitmesh assign gitea sparta --moved files"),
-        (("unassign", "gitea", "athens"), "the data of gitea@athens stays on athens"),
+        (("unassign", "gitea", "athens"), "the directories and databases of gitea@athens are kept"),
         (("node", "rename", "athens", "corinth"), "sudo gitmesh enrol corinth --renamed"),
     ],
 )

@@ -251,7 +251,7 @@ def test_invalid_requests_are_explained(world: World, people: dict[str, SshSigne
         ("gitea@athens.jwd", "--to", pub(alice)): "did you mean `gitea@athens.jwt`?",
         (JWT,): "no recipient",
         (JWT, "--to", "sk-ssh-ed25519@openssh.com AAAA"): "can sign but cannot decrypt",
-        (JWT, "--done"): "no request to reveal",
+        (JWT, "--done"): "unknown request to reveal",
         (JWT, "--to", "x", "--done"): "cannot be combined",
         (JWT, "--key", alice.file): "require --open",
         (JWT, "--open"): "--key FILE",
