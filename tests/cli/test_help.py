@@ -61,7 +61,6 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
     [
         ("uninstall", "gitmesh leave"),
         ("secret set", "gitmesh hand"),
-        ("rollback", "git revert"),
         ("update", "gitmesh image update"),
         ("rm", "gitmesh remove"),
         ("help uninstall", "gitmesh leave"),
