@@ -423,6 +423,27 @@ class ReportedRemotes(Struct, frozen=True):
     problem: str | None = None
 
 
+class SpaceUsage(Struct, frozen=True):
+    """The use of a disk or of memory. In bytes, some network file systems would exceed JSON's integers."""
+
+    used_mib: Number
+    total_mib: Number
+
+    @property
+    def percent(self) -> int:
+        return round(100 * self.used_mib / self.total_mib) if self.total_mib else 0
+
+
+class Capacity(Struct, frozen=True):
+    """A node's fullest `disk` and its `mount` point, its memory, and its 15-minute load average."""
+
+    mount: str
+    disk: SpaceUsage
+    memory: SpaceUsage
+    load_hundredths: Number
+    cpus: Count
+
+
 class Report(Struct, frozen=True):
     """A node's signed status: its latest deploy, services, waits, failures, drift and orphans.
 
@@ -459,6 +480,7 @@ class Report(Struct, frozen=True):
     remotes: ReportedRemotes | None = None
     transfers: Mapping[str, TransferProgress] | None = None
     backups: BackupReport | None = None
+    capacity: Capacity | None = None
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

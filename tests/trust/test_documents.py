@@ -25,6 +25,7 @@ from gitmesh.trust.documents import (
     Approval,
     AssignmentNote,
     Backup,
+    Capacity,
     Confirms,
     Deploy,
     Enrol,
@@ -36,6 +37,7 @@ from gitmesh.trust.documents import (
     RunState,
     Slice,
     Slices,
+    SpaceUsage,
     shard_of,
 )
 from gitmesh.trust.envelope import DocumentKind
@@ -64,6 +66,7 @@ _REPORT = world.report(
     remarks=("db@athens: not run here",),
     stands=(AssignmentNote("web@athens", RunState.ROLLED_BACK, NOW, "container web: HTTP 503 at /"),),
     proven=("web",),
+    capacity=Capacity("/", SpaceUsage(1, 2), SpaceUsage(3, 4), 50, 2),
     paused=ReportedPause("new disk", NOW, here=True),
     stale="deploy: expired",
     runs=("app@athens",),

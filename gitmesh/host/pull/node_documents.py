@@ -28,6 +28,7 @@ from gitmesh.trust.documents import (
     ApplyFailure,
     ApplyReport,
     AssignmentNote,
+    Capacity,
     Confirm,
     Confirms,
     Report,
@@ -187,7 +188,7 @@ def answers_by_node(
 
 
 def sign_outgoing(
-    ref: str, sent: SentDocument, verified: VerifiedBundle, sign: SigningKey
+    ref: str, sent: SentDocument, verified: VerifiedBundle, sign: SigningKey, capacity: Capacity | None
 ) -> dict[str, bytes]:
     """Sign `sent` as the kind of document that `ref` holds, and return the file by name."""
     node, mesh, epoch, content = verified.slice.node, verified.mesh, verified.slice.epoch, sent.said
@@ -231,6 +232,7 @@ def sign_outgoing(
             keys=content.get("keys") or None,
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
+            capacity=capacity,
         )
         if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
             blob = sign_document(summarise_report(report), [sign])

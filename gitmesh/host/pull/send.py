@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -27,9 +28,11 @@ from gitmesh.host.node.outbox import (
     save_outbox,
     send,
 )
+from gitmesh.host.pull.capacity import measure_capacity
 from gitmesh.host.pull.git_disk import copy_loose_objects, hosted_repositories
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import is_report_unchanged, sign_outgoing
+from gitmesh.host.pull.surroundings import data_folders
 from gitmesh.repo.git.transport import RepoError, init_bare
 
 
@@ -131,7 +134,11 @@ class Sender(Struct, frozen=True):
     def _sign_documents(self, due: Mapping[str, SentDocument]) -> dict[str, Mapping[str, bytes]]:
         verified = self.newest.verified
         sign = self.node.keys.signing_key(verified.slice.sign)
-        return {ref: sign_outgoing(ref, sent, verified, sign) for ref, sent in due.items()}
+        capacity = None
+        if self._report_ref in due and can_read(verified.deploy.formats or FIRST_RELEASE, V0_4):
+            # The figures always change. They stay out of the outbox, so they never make a report due.
+            capacity = measure_capacity(self.node.root.path, data_folders(self.newest.declaration))
+        return {ref: sign_outgoing(ref, sent, verified, sign, capacity) for ref, sent in due.items()}
 
     def _sign_and_push(self, cache: Path, due: Mapping[str, SentDocument]) -> None:
         node = self.node

@@ -50,7 +50,7 @@ def check_surroundings(
         if not other.endswith(f"@{declaration.node}")
     }
     replies = probe_ports(used.values())
-    disks = (HOME, _IMAGES, *(each.location for spec in specs.values() for each in spec.directories.values()))
+    disks = data_folders(declaration)
     folders = (*full_disks(root.path, disks), *maintain_git_reserve(root, declaration))
     full = [disk_full(declaration.node, each) for each in _one_folder_per_disk(root, folders)]
     probes = tuple(PortProbe(*at, reply) for at, reply in replies.items())
@@ -61,6 +61,12 @@ def check_surroundings(
     silent = () if connected is None else tunnel_conditions(declaration.node, network, connected)
     peers = tuple(sorted(each.key for each in network.peers.values()))
     return Surroundings(probes, disks, (*found, *silent), peers)
+
+
+def data_folders(declaration: Declaration) -> tuple[str, ...]:
+    """Return the folders that gitmesh and the node's services write to."""
+    specs = declaration.assignments.values()
+    return HOME, _IMAGES, *(each.location for spec in specs for each in spec.directories.values())
 
 
 def reaches_providers(declaration: Declaration, spec: AssignmentSpec) -> bool:
