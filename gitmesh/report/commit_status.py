@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.report.causes import causes_of
-from gitmesh.report.status import APPLIED, MeshStatus, NodeStatus
+from gitmesh.report.status import AT_GOAL, MeshStatus, NodeStatus
 
 
 class CommitStatus(Struct, frozen=True):
@@ -30,7 +30,7 @@ def commit_status(status: MeshStatus) -> CommitStatus:
     awaited = [
         f"{node.node} (paused)" if node.paused else node.node
         for node in nodes
-        if node.approved and (not node.has_accepted(status.seq) or set(node.assignments.values()) - {APPLIED})
+        if node.approved and (not node.has_accepted(status.seq) or set(node.assignments.values()) - AT_GOAL)
     ]
     if awaited:
         return CommitStatus("pending", f"waiting for {', '.join(awaited)}")

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Condition, Reason, pull_failure, waiting_condition
 from gitmesh.core.model.frozen_text import parse_failed_provider, parse_pause
 from gitmesh.core.model.ids import assignment_of
-from gitmesh.report.status import FAILED, HELD, PAUSED, ROLLED_BACK, STARTING, WAITING, NodeFailure
+from gitmesh.report.status import FAILED, HELD, PAUSED, ROLLED_BACK, STARTING, STOPPED, WAITING, NodeFailure
 from gitmesh.report.wording import in_utc
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, Report, ReportedWait, RunState
 
-_STATE_NAMES = {RunState.STARTING: STARTING, RunState.HELD: HELD}
+_STATE_NAMES = {RunState.STARTING: STARTING, RunState.HELD: HELD, RunState.STOPPED: STOPPED}
 
 
 def conditions_of(report: Report, vault: str) -> Iterator[Condition]:

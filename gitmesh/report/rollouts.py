@@ -58,6 +58,7 @@ class RolloutProgress(Struct, frozen=True):
         remark = f"or, only if the change is good, {bypass}"
         repairs = {
             Reason.NODE_PAUSED: Hint(f"gitmesh node resume {node}", remark=remark),
+            Reason.ASSIGNMENT_PAUSED: Hint(f"gitmesh resume {blocker.subject}"),
             Reason.NODE_SILENT: Hint("gitmesh doctor", node, remark=remark),
         }
         return [
@@ -107,6 +108,8 @@ def _find_blocker(
         or any((each.assignment, each.way) == (id_, RunState.HELD) for each in report.stands or ())
     ):
         return silent if now - deploy.issued > _PULL_SECONDS else None
+    if any((each.assignment, each.way) == (id_, RunState.STOPPED) for each in report.stands or ()):
+        return Condition(id_, Reason.ASSIGNMENT_PAUSED, "is stopped")
     problems = [each for each in report.conditions or () if each.severity is not Severity.WAITING]
     problems += [Condition(e.subject, Reason.APPLY_FAILED, f"has failed: {e.message}") for e in report.failed]
     return next((e for e in problems if e.subject == id_ and e.reason not in BACKUP_REASONS), None)

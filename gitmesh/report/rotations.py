@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.record import Record
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
-from gitmesh.report.status import NodeStatus, RotationProgress
+from gitmesh.report.status import STOPPED, NodeStatus, RotationProgress
 from gitmesh.report.wording import in_utc
 from gitmesh.trust.documents import SecretRole
 from gitmesh.trust.vault_index import IndexSecret
@@ -38,6 +39,13 @@ def running_rotations(
         waits_on = {node: _delay_reason(by_name.get(node), secret, now) for node in sorted(awaited)}
         silent = any(each in by_name and by_name[each].silent for each in awaited)
         yield RotationProgress(secret, phase, entry.since or 0, waits_on, silent)
+
+
+def awaits_resume(rotation: RotationProgress, nodes: Sequence[NodeStatus], record: Record) -> bool:
+    """Return whether the service that must set the new value is stopped, so that the wait is intended."""
+    owner, _, requirement = rotation.secret.partition(".")
+    applier = record.of(owner).providers.get(requirement, owner)
+    return any(node.assignments.get(applier) == STOPPED for node in nodes)
 
 
 def rotation_condition(rotation: RotationProgress) -> Condition:

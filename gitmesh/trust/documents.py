@@ -398,12 +398,13 @@ class ApplyFailure(Struct, frozen=True):
 
 
 class RunState(StrEnum):
-    """An assignment's unusual state: starting, rolled back, held by a rollout, or repaired after drift."""
+    """An assignment's unusual state: starting, rolled back, held, repaired after drift, or stopped."""
 
     STARTING = "starting"
     ROLLED_BACK = "rolled-back"
     HELD = "held"
     DRIFTED = "drifted"
+    STOPPED = "stopped"
 
 
 class AssignmentNote(Struct, frozen=True):

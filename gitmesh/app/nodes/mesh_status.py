@@ -44,7 +44,7 @@ from gitmesh.report.report_summary import (
     with_provider_reports,
 )
 from gitmesh.report.rollouts import RolloutProgress, rollout_progress
-from gitmesh.report.rotations import rotation_condition, running_rotations
+from gitmesh.report.rotations import awaits_resume, rotation_condition, running_rotations
 from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
 from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
@@ -329,10 +329,11 @@ def status_of(
             warnings.append(f"could not check whether revoked credentials still work: {error}")
     expiries = list(_expiries(head, newest))
     rotations = _rotations(published, nodes, {each.subject for each in exposed})
+    active = [each for each in rotations if not awaits_resume(each, nodes, published.record)]
     conditions = [
         *main_conditions,
         *exposed,
-        *(escalate_overdue(rotation_condition(each), now) for each in rotations),
+        *(escalate_overdue(rotation_condition(each), now) for each in active),
     ]
     if expiry := first_expired(expiries, now):
         message = f"has expired, so nodes keep running their last accepted deploy: {expiry.command}"

@@ -50,6 +50,8 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
     read = (
         resolution.secrets[each.secret] for each in assignment_holes(spec) if isinstance(each, SecretHole)
     )
+    databases = dict(_build_dumps(resolution, specs, id_))
+    is_server = any(map(backups.is_dumped, mesh.modules[module_of(id_)].provides.values()))
     return BackupSet(
         passwords=backups.password_ids(resolution.record, id_),
         directories={
@@ -57,13 +59,13 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
             for name in spec.directories
             if (patterns := backups.exclusions(mesh, id_, name)) is not None
         },
-        databases=dict(_build_dumps(resolution, specs, id_)),
+        databases=databases,
         keys={
             each.id.partition(".")[2]: each.id
             for each in read
             if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
         },
-        scheduled=not any(map(backups.is_dumped, mesh.modules[module_of(id_)].provides.values())),
+        scheduled=not is_server and not any(specs[each.provider].stopped for each in databases.values()),
     )
 
 

@@ -65,6 +65,7 @@ from gitmesh.core.model.mesh import (
 from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
 from gitmesh.core.model.remotes import RemotesSpec, key_roles
+from gitmesh.core.model.route import SERVICE_STOPPED
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.model.wireguard import WireGuardSpec, port_of
 from gitmesh.core.resolve.bindings import (
@@ -292,6 +293,7 @@ def _build_assignment_spec(
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
         guards=guards.of(assignment.id),
+        stopped=assignment.stopped,
         health_hosts=health_hosts(resolution.reader, own_bindings, containers)
         if can_read(resolution.formats, V0_4)
         else {},
@@ -435,12 +437,15 @@ def _build_consumer_spec(
     reader = resolution.reader
     consumer, requirement = client.consumer, client.requirement
     id_, entry = f"{consumer.id}.{requirement.name}", resolution.record.of(consumer.id)
+    asks = {name: _encode_holes(value) for name, value in declared_asks(reader, client).items()}
+    if consumer.stopped and _adapter_name(provision) == "edge":
+        asks[SERVICE_STOPPED] = True
     return ConsumerSpec(
         to=id_,
         as_=consumer_identity(client),
         node=consumer.node,
         address=resolution.mesh.nodes[consumer.node].address,
-        asks={name: _encode_holes(value) for name, value in declared_asks(reader, client).items()},
+        asks=asks,
         guarded=guards.asked_by(client),
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves

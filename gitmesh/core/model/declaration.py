@@ -350,6 +350,8 @@ class AssignmentSpec(Struct, frozen=True):
     """The guarded ports that the assignment owns, or that its providers serve to it."""
     health_hosts: Mapping[str, str] = field(default_factory=dict)
     """The route name for each container's HTTP check. It is kept here so that it restarts no container."""
+    stopped: bool = False
+    """Whether the node must run none of the containers and jobs."""
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:
@@ -451,6 +453,10 @@ class Declaration(Struct, frozen=True):
         domain = f"{self.name}.internal"
         earlier = {f"{old}.{domain}": self.hosts.get(f"{new}.{domain}") for old, new in self.renamed.items()}
         return {**{name: address for name, address in earlier.items() if address}, **self.hosts}
+
+
+def stopped_assignments(declaration: Declaration) -> dict[str, AssignmentSpec]:
+    return {id_: spec for id_, spec in declaration.assignments.items() if spec.stopped}
 
 
 def assignment_holes(spec: AssignmentSpec) -> Iterator[Hole]:

@@ -32,7 +32,7 @@ class KeyScope(Enum):
 KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
     KeyScope.MESH: {"backup": V0_3, "rollout.then": V0_3, "behind-proxy": V0_4},
     KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4},
-    KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3},
+    KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3, "stopped": V0_4},
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},
     KeyScope.ROUTE: {
         "aliases": V0_3,

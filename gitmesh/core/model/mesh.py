@@ -467,6 +467,7 @@ class Assignment(Struct, frozen=True, dict=True):
     from_: Mapping[str, SourceDatabase] = field(default_factory=dict)
     """The external database to import, by requirement (G8)."""
     restore: RestoreRequest | None = None
+    stopped: bool = False
     auto_use: bool = False
     without: tuple[str, ...] = ()
     automatic: tuple[str, ...] = ()

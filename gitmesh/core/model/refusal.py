@@ -93,6 +93,7 @@ class Code(StrEnum):
     ISSUER_UNTRUSTED = "issuer-untrusted"
     PROVIDER_IN_USE = "provider-in-use"
     SEAT_BREAK_GLASS = "seat-break-glass"
+    SERVICE_STOPPED = "service-stopped"
     # Unconfirmed changes that would lose data or leave it behind (G3, G8).
     DROP_UNSAID = "drop-unsaid"
     DROP_LEFTOVER = "drop-leftover"

@@ -14,6 +14,8 @@ OPTIONS = frozenset(KEY_RELEASES[KeyScope.ROUTE])
 PODMAN_POOL = "10.89.0.0/16"
 """The addresses from which the edge sees the containers of its own node connect."""
 FORWARD_AUTH = "forward-auth"
+SERVICE_STOPPED = "service-stopped"
+"""The entry in a declared route's asks that marks its service as stopped."""
 SIGN_IN_SERVER = "sign-in-server"
 """The ask that the controller adds for the edge: the provider of `forward-auth` (`by`) and its `address`."""
 

@@ -263,7 +263,10 @@ def _assignment_steps(
     yield from _port_steps(before, after)
     yield from host_changes(before.hosts, after.hosts)
     for name in sorted(before.containers.keys() | after.containers.keys()):
-        yield from _container_steps(change, name, before.containers.get(name), after.containers.get(name))
+        for step in _container_steps(change, name, before.containers.get(name), after.containers.get(name)):
+            is_deferred = after.stopped and name in after.containers
+            yield replace(step, why=(*step.why, "when resumed")) if is_deferred else step
+    yield from _stop_and_resume_steps(before, after)
     yield from data_path_change_steps(before, after)
     yield from _job_steps(change, before, after)
     yield from _provision_steps(change, before, after)
@@ -276,6 +279,16 @@ def _assignment_steps(
         why = (*added, *gone)
         if why:
             yield Step(Verb.CHANGE_ORDER, "start", why)
+
+
+def _stop_and_resume_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+    if before.stopped == after.stopped:
+        return
+    why = ("until resumed",) if after.stopped else ("resumed",)
+    for name in sorted(before.containers.keys() & after.containers.keys()):
+        yield Step(Verb.STOP if after.stopped else Verb.START, name, why)
+    for name in sorted(before.jobs.keys() & after.jobs.keys()):
+        yield Step(Verb.DROP_JOB if after.stopped else Verb.ADD_JOB, name, why)
 
 
 def data_path_change_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:

@@ -87,7 +87,10 @@ def plan_stages(mesh: Mesh, deployed: Deployed, new: Snapshot, nodes: Iterable[s
     if mesh.rollout is None:
         return plan
     for id_ in _edited_assignments(deployed.current, new, nodes):
-        edited.setdefault(module_of(id_), set()).add(id_)
+        # A stopped service can prove nothing. It stays in an ongoing rollout, because it may have been
+        # stopped for failing.
+        if (spec := new.spec(id_)) and not spec.stopped:
+            edited.setdefault(module_of(id_), set()).add(id_)
     for module in sorted({*edited, *deployed.rollouts}):
         ongoing = deployed.rollouts.get(module, ModuleRollout(()))
         ids = {*edited.get(module, ()), *(f"{module}@{node}" for node in ongoing.reached + ongoing.held)}

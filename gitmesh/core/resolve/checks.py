@@ -35,6 +35,7 @@ from gitmesh.core.resolve.routes import check_proxy, check_routes
 from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.setting_checks import check_settings
+from gitmesh.core.resolve.stops import check_stops
 from gitmesh.core.resolve.transfer_checks import check_restores, check_transfers
 from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
 
@@ -228,6 +229,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     # Loss of running services or data.
     check_fixed_secrets,
     check_removals,
+    check_stops,
     check_data,
     check_bucket_switches,
     check_transfers,

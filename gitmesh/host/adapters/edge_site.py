@@ -8,7 +8,7 @@ from ipaddress import ip_network
 
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.route import SIGN_IN_SERVER
+from gitmesh.core.model.route import SERVICE_STOPPED, SIGN_IN_SERVER
 from gitmesh.host.adapters import edge_sign_in
 from gitmesh.host.adapters.base import Backend, Consumer, RejectedError
 from gitmesh.host.adapters.edge_routes import CERTIFICATE, STREAM_CLOSE_DELAY
@@ -100,6 +100,8 @@ def _access_steps(backend: Backend, consumer: Consumer) -> Iterator[Json]:
             "match": [{"not": [{"remote_ip": {"ranges": [str(ip_network(each)) for each in allowed]}}]}],
             "handle": [{"handler": "static_response", "status_code": 403}],
         }
+    if asks.get(SERVICE_STOPPED):  # the proxy would hold each request for a minute
+        yield {"handle": [{"handler": "static_response", "status_code": 503}]}
     if private := asks.get("private-paths"):
         paths = [each for path in private for each in _at_or_below(asks.get("path", "") + path)]
         yield {"match": [{"path": paths}], "handle": [{"handler": "static_response", "status_code": 404}]}

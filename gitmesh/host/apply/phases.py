@@ -8,7 +8,7 @@ not block other items (G9). An assignment that lacks an image or awaits a manual
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import assert_never
@@ -17,6 +17,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.dependencies import sort_by_dependency
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.partial_struct import PartialStruct
@@ -36,7 +37,7 @@ from gitmesh.host.apply.placement import (
 from gitmesh.host.apply.start_rounds import start_in_rounds
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
-from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDeclaration
+from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node import clock
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import (
@@ -49,6 +50,7 @@ from gitmesh.host.node.state import (
     StateStore,
 )
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime, RuntimeFile, container_files
+from gitmesh.host.runtimes.units import is_volume_unit
 
 LEFT = "left"
 
@@ -103,13 +105,13 @@ def apply(
     """
     state = StateStore(root)
     before = _for_current_user(state.applied())
-    order = start_order(filled.assignments)
+    order = [each for each in start_order(filled.assignments) if each not in filled.stopped]
     runs = [
         _AssignmentRun(root, runtime, filled.assignments[each], before.assignments.get(each), now)
         for each in order
     ]
     resting = [
-        _StoppedAssignment(
+        _AwaitingData(
             root=root,
             runtime=runtime,
             id_=each,
@@ -128,6 +130,7 @@ def apply(
     runs, on_hold = [each for each in runs if not each.held], [each for each in runs if each.held]
     gone = _removed_ids(before.assignments, filled, [each.id for each in runs])
     left = [_RemovedAssignment(root, runtime, each, before.assignments[each]) for each in gone] + resting
+    left += _stopped_assignments(root, runtime, filled.stopped, before.assignments)
     booted = not root.exists(APPLIED_SINCE_BOOT)
     for run in runs:
         run.detect_drift(booted)
@@ -166,6 +169,20 @@ def apply(
     return (*(each.outcome(in_use) for each in left), *(each.outcome() for each in runs + on_hold))
 
 
+def _stopped_assignments(
+    root: RootDir,
+    runtime: Runtime,
+    specs: Mapping[str, AssignmentSpec],
+    applied: Mapping[str, AppliedAssignment],
+) -> Iterator[_StoppedAssignment]:
+    """Yield the applied assignments to stop, consumers first. They may have the node's previous name."""
+    needs = {id_: sorted(specs.keys() & spec.needs) for id_, spec in specs.items()}
+    for declared in reversed(sort_by_dependency(needs)):
+        for id_, before in applied.items():
+            if module_of(id_) == module_of(declared):
+                yield _StoppedAssignment(root, runtime, id_, before, specs[declared])
+
+
 def _removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
     """Return the ids of applied assignments that are no longer declared.
 
@@ -198,7 +215,11 @@ def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:
 
 def container_order(filled: FilledAssignment) -> list[str]:
     """Return the assignment's container names in start order, honouring `after`."""
-    containers = filled.containers
+    return _sort_containers(filled.spec)
+
+
+def _sort_containers(spec: AssignmentSpec) -> list[str]:
+    containers = spec.containers
     return sort_by_dependency(
         {
             name: [each for each in _start_dependencies(one) if each in containers]
@@ -295,7 +316,7 @@ class _AssignmentRun:
         """Return the write-ahead record, which lists existing and planned files in case of a crash."""
         files = {path: item.mark for path, item in self._items.items()} | dict(self._before.files)
         edited = tuple(sorted(self._edited))
-        return replace(self._before, result=APPLYING, since=now, files=files, edited=edited)
+        return replace(self._before, result=APPLYING, since=now, files=files, edited=edited, stopped=False)
 
     def place(self, booted: bool) -> None:
         """Create directories, then write files. If just `booted`, missing secrets are not drift."""
@@ -500,11 +521,14 @@ class _RemovedAssignment:
         """Stop and remove the assignment's containers."""
         observed: list[str] = []
         _try_step(self._placement, "its containers", lambda: observed.extend(self._runtime.observe(self.id)))
-        for name in sorted(observed):
+        for name in self._stop_order(observed):
             if _try_step(
                 self._placement, _container_subject(name), partial(self._runtime.stop, self.id, name)
             ):
                 self._stopped.append(name)
+
+    def _stop_order(self, containers: Collection[str]) -> list[str]:
+        return sorted(containers)
 
     def prune(self, taken_over: Collection[str]) -> None:
         """Remove the assignment's files, unless a container could not be stopped.
@@ -552,6 +576,45 @@ class _RemovedAssignment:
 
 
 class _StoppedAssignment(_RemovedAssignment):
+    """An assignment that is declared as stopped. Without its units, neither a boot nor a timer starts it."""
+
+    def __init__(
+        self, root: RootDir, runtime: Runtime, id_: str, before: AppliedAssignment, spec: AssignmentSpec
+    ) -> None:
+        super().__init__(root, runtime, id_, before)
+        self._spec = spec
+
+    def _stop_order(self, containers: Collection[str]) -> list[str]:
+        declared = [name for name in reversed(_sort_containers(self._spec)) if name in containers]
+        return [*sorted(set(containers).difference(declared)), *declared]
+
+    def prune(self, taken_over: Collection[str]) -> None:
+        """Remove the assignment's files, except those that keep its volumes."""
+        volumes = {path: mark for path, mark in self._before.files.items() if is_volume_unit(path)}
+        super().prune({*taken_over, *volumes})
+        self._placement.files |= volumes
+
+    def record(self, now: int) -> dict[str, AppliedAssignment]:
+        """Return a state that keeps the last version, which backups and rollouts refer to."""
+        before, placed = self._before, self._placement
+        stopped = AppliedAssignment(
+            FAILED if placed.failed else APPLIED,
+            digest=before.digest,
+            since=before.since if before.stopped else now,
+            bundle=before.bundle,
+            failed=placed.failed,
+            files=placed.files,
+            directories=before.directories,
+            stopped=True,
+        )
+        return {self.id: stopped}
+
+    def outcome(self, in_use: Collection[str]) -> ApplyResult:
+        done = super().outcome(in_use)
+        return replace(done, result=FAILED if done.failed else APPLIED)
+
+
+class _AwaitingData(_RemovedAssignment):
     """An assignment that keeps its directories but is stopped while an operator copies its data."""
 
     def __init__(
@@ -618,6 +681,6 @@ def _container_subject(container: str) -> str:
     return f"container {container}"
 
 
-def _start_dependencies(container: FilledContainer) -> list[str]:
-    after = container.spec.plain.get("after", [])
+def _start_dependencies(container: ContainerSpec) -> list[str]:
+    after = container.plain.get("after", [])
     return after if isinstance(after, list) else []

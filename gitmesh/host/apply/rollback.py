@@ -83,6 +83,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """The containers that were not healthy during this pull, by assignment."""
     paused: Mapping[str, str] = field(default_factory=dict)
     """The reason for each assignment that an operator paused or stopped on this node."""
+    stopped: frozenset[str] = frozenset()
+    """The assignments that are stopped as declared."""
     replaced: frozenset[str] = frozenset()
     """Assignments whose working version was replaced by an unhealthy one, with no rollback pending."""
     revertible: frozenset[str] = frozenset()
@@ -115,8 +117,12 @@ def apply_or_roll_back(
     histories = {id_: _clamp_to_now(now, each) for id_, each in state.run_histories().items()}
     if not root.exists(APPLIED_SINCE_BOOT):
         histories = {id_: _restart_health_watch(each, now) for id_, each in histories.items()}
+    newest = _with_due_stops(newest, state.applied().assignments)
+    for id_ in newest.stopped.keys() & histories.keys():
+        if histories[id_].stands.digest:  # only once, so that later pulls write nothing
+            histories[id_] = _restart_health_watch(histories[id_], now)
     paused = _manual_overrides(runtime, newest, state.applied().assignments) | dict(paused or {})
-    paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared}
+    paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared - newest.stopped.keys()}
     histories |= {id_: _restart_health_watch(histories[id_], now) for id_ in paused.keys() & histories.keys()}
     halted = [each for id_, each in newest.assignments.items() if id_ in paused]
     newest = _exclude_paused(newest, paused)
@@ -171,8 +177,10 @@ def apply_or_roll_back(
         remarks = [f"{id_}: {one}" for id_, each in chosen.runs.items() for one in runtime.remarks(each)]
         obstacles = list(runtime.obstacles([*chosen.runs.values(), *halted]))
     unhealthy = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in samples.items()}
+    watched = {id_: histories[id_] for id_ in histories.keys() - paused - newest.stopped.keys()}
     return replace(
-        _build_summary(newest, chosen, outcomes, {id_: histories[id_] for id_ in histories.keys() - paused}),
+        _build_summary(newest, chosen, outcomes, watched),
+        stopped=frozenset(newest.stopped),
         failed_jobs=jobs,
         job_lines=lines,
         unhealthy=unhealthy,
@@ -187,6 +195,14 @@ def apply_or_roll_back(
         remarks=(*_manual_rollback_remarks(chosen, earlier, histories, unhealthy, bundle), *remarks),
         obstacles=tuple(obstacles),
     )
+
+
+def _with_due_stops(newest: FilledDeclaration, applied: Mapping[str, AppliedAssignment]) -> FilledDeclaration:
+    """Return `newest` with no version to run for stopped assignments. Only a transfer delays a stop."""
+    due = newest.declared - newest.untouched
+    due |= {id_ for id_, each in applied.items() if each.stopped}
+    stopped = {id_: spec for id_, spec in newest.stopped.items() if id_ in due}
+    return replace(_exclude_paused(newest, stopped), stopped=stopped)
 
 
 def _manual_overrides(

@@ -35,6 +35,7 @@ from gitmesh.core.model.declaration import (
     file_holes,
     holes,
     sole_secret,
+    stopped_assignments,
 )
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read
@@ -115,7 +116,7 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
             problems = (filled,)
         waiting += [each for each in problems if isinstance(each, Dependency)]
         withheld += [each for each in problems if isinstance(each, WithheldValue)]
-    return FilledDeclaration(done, tuple(waiting), tuple(withheld))
+    return FilledDeclaration(done, tuple(waiting), tuple(withheld), stopped=stopped_assignments(declaration))
 
 
 class Filler(Struct, frozen=True):

@@ -144,6 +144,8 @@ class FilledDeclaration(Struct, frozen=True):
     withheld: tuple[WithheldValue, ...]
     untouched: frozenset[str] = frozenset()
     awaiting_data: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    stopped: Mapping[str, AssignmentSpec] = field(default_factory=dict)
+    """The assignments that are declared as stopped, whether or not their values are available."""
 
     @property
     def declared(self) -> frozenset[str]:

@@ -70,6 +70,8 @@ class AppliedAssignment(Struct, frozen=True):
     """Paths whose owner could not be set."""
     edited: tuple[str, ...] = ()
     """Containers that may still use a drifted file and must be recreated."""
+    stopped: bool = False
+    """Whether it was stopped as declared, at `since`. `bundle` and `digest` describe its last run."""
 
 
 class AppliedState(Struct, frozen=True):

@@ -60,18 +60,38 @@ class ApplicationBackup(BackupJob):
         self._declared = bundle.declaration.assignments[id_]
         super().__init__(node.root, bundle, id_, self._declared.as_, self._set.passwords)
         self._generation, self.scheduled = len(self._set.passwords), self._set.scheduled
+        if self._declared.stopped:
+            self.scheduled = self.scheduled and self._lacks_final_point()
         # A finished transfer stays declared until a later deployment, which may need an approval.
         journals = load_journals(node.root).values()
         done = {each.transfer.id for each in journals if each.progress.phase is TransferPhase.DONE}
         transfers = bundle.declaration.transfers.values()
         self._in_transfer = any(each.as_ == self.identity and each.id not in done for each in transfers)
 
+    def _lacks_final_point(self) -> bool:
+        """Return whether a stopped service has unsaved data. Further points would only expire older ones."""
+        applied = self._node.state.applied().assignments.get(self.name)
+        if applied is None or not self._has_worked():
+            return False
+        return not applied.stopped or all(each.time < applied.since for each in self.state.status.points)
+
+    def _has_worked(self) -> bool:
+        history = self._node.state.run_histories().get(self.name)
+        return history is not None and bool(history.worked)
+
+    def follow_stop(self, now: int) -> None:
+        """Suspend or restart the saved schedule, so that no backup counts as missed during a stop."""
+        status = self.state.status
+        if self.state.opened and self.scheduled != bool(status.due):
+            due = next_backup(self.spec.settings.schedule, now) if self.scheduled else 0
+            self.state.status = replace(status, due=due)
+            self.state.failures.pop(BackupTask.BACKUP, None)
+            save_state(self.root, self.identity, self.state)
+
     def backup_due(self) -> int | None:
         if self.root.exists(upgrade_request(self.identity)):
             return 0
-        history = self._node.state.run_histories().get(self.name)
-        has_worked = history is not None and history.worked
-        return self.state.status.due if self.scheduled and has_worked else None
+        return self.state.status.due if self.scheduled and self._has_worked() else None
 
     def due_times(self) -> dict[BackupTask, int]:
         times = super().due_times()

@@ -21,6 +21,7 @@ from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.providers.backends import backend_of
+from gitmesh.host.pull.application_backup import ApplicationBackup
 from gitmesh.host.pull.backup_worker import BackupWorker, backup_jobs, is_worker_running, start_worker
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import BackupFindings
@@ -48,6 +49,9 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
     if not node.root.exists(BACKUPS):
         node.root.make_directory(BACKUPS)  # so that the logins are dropped when backups are disabled
     is_running, jobs = is_worker_running(node), backup_jobs(node, bundle)
+    for job in jobs:
+        if isinstance(job, ApplicationBackup) and not is_running:
+            job.follow_stop(node.now)
     found.wake = min((at for job in jobs for at in job.due_times().values()), default=None)
     if healthy is not None and found.wake is not None and found.wake <= node.now and not is_running:
         if has_systemd(node.root.path):
@@ -64,7 +68,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
     for job in jobs:
         status = job.state.status
         listed = retained_points(status.points, spec.settings.keep).union(status.points[-_RECENT_POINTS:])
-        due = status.due or bundle.verified.approval.issued * job.scheduled
+        due = (status.due or bundle.verified.approval.issued) * job.scheduled
         sets[job.name] = replace(status, due=due, points=tuple(sorted(listed)))
         found.conditions += _job_conditions(node, job, due, is_running=is_running)
     found.report = BackupReport(sets, {**spec.uncovered, **unmanaged})

@@ -33,6 +33,8 @@ def boot(installation: Installation, now: int) -> Placement:
         )
         for id_, filled in filled_from().items():
             record, items = applied[id_], _secret_files(filled)
+            if record.stopped:
+                continue
             # A unit contains a login name, so it needs the password of that login (D2).
             if not _match_applied_files(items, record):
                 if record.result == APPLYING:

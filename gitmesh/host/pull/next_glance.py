@@ -78,6 +78,7 @@ def is_idle(
 ) -> bool:
     """Return whether the next pull has no work. `before` is the file snapshot from this pull's start."""
     served, bundle = node.state.served(), node.state.accepted_name()
+    stopped = {each.assignment for each in result.stands if each.way is RunState.STOPPED}
     # A server may be rebuilt or an accounts file edited, which only a hub's glance would notice.
     provides = (
         served.consumers
@@ -90,10 +91,12 @@ def is_idle(
         or (result.remotes is not None and result.remotes.problem is not None)
         or result.gitmesh not in (None, __version__)
         # A repaired drift is only reported for a while and needs no work.
-        or any(each.way is not RunState.DRIFTED for each in result.stands)
+        or any(each.way not in (RunState.DRIFTED, RunState.STOPPED) for each in result.stands)
         or newest.verified.deploy.rollout is not None
         or not all(each.is_finished for each in load_journals(node.root).values())
-        or any(each.worked != bundle for each in node.state.run_histories().values())
+        or any(
+            each.worked != bundle for id_, each in node.state.run_histories().items() if id_ not in stopped
+        )
         or not all(each.pushed for each in load_outbox(node.root).sent_as(node.name))
         # Files changed during this pull need another pull. This check is the slowest, so it comes last.
         or before != watched_files(node)

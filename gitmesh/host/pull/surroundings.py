@@ -14,7 +14,7 @@ from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 from gitmesh.core.model.frozen_text import format_unreachable
 from gitmesh.core.model.ids import assignment_of
-from gitmesh.core.model.route import SIGN_IN_SERVER
+from gitmesh.core.model.route import SERVICE_STOPPED, SIGN_IN_SERVER
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.disks import full_disks
 from gitmesh.host.node.home import HOME
@@ -96,6 +96,8 @@ def _dependency_addresses(declaration: Declaration, spec: AssignmentSpec) -> Ite
             yield provider, (declaration.hosts[host], port)
     for provision in spec.provides.values():
         for consumer in provision.consumers if provision.adapter == "edge" else ():
+            if consumer.asks.get(SERVICE_STOPPED):
+                continue
             if port := _parse_port(str(consumer.asks.get("upstream")).rpartition(":")[2]):
                 yield assignment_of(consumer.to), (consumer.address, port)
             if server := consumer.asks.get(SIGN_IN_SERVER):

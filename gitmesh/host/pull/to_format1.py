@@ -80,7 +80,7 @@ def remarks(conditions: Iterable[Condition]) -> list[str]:
 def assignment_notes(
     summary: ApplySummary, rollout: Rollout | None, before: Sequence[AssignmentNote], now: int
 ) -> Iterator[AssignmentNote]:
-    """Yield the `stands` entries for rolled back, starting, drifted and held assignments.
+    """Yield the `stands` entries for rolled back, starting, stopped, drifted and held assignments.
 
     They come from `summary`, because no condition covers drift or rollouts. `before` is the last reported
     list.
@@ -89,6 +89,7 @@ def assignment_notes(
         if each.rolled_back:
             yield AssignmentNote(each.assignment, RunState.ROLLED_BACK, each.since, each.why)
     yield from (AssignmentNote(id_, RunState.STARTING, since) for id_, since in summary.starting.items())
+    yield from (AssignmentNote(id_, RunState.STOPPED) for id_ in sorted(summary.stopped))
     drifted = {
         each.assignment: each
         for each in before

@@ -70,6 +70,7 @@ def read_assignment(
         at=At(file),
         pins=settings.get("pins", {}),
         uses=tuple(settings.get("uses", ())),
+        stopped=settings.get("stopped", False),
         auto_use=settings.get("auto-use", False),
         without=tuple(settings.get("without", ())),
         values=settings.get("values", {}),

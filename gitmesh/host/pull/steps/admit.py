@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import stopped_assignments
 from gitmesh.host.apply.earlier_bundles import EarlierBundles
 from gitmesh.host.apply.key_checks import withhold_mismatched_keys
 from gitmesh.host.data.manual_copy import with_older_data
@@ -59,7 +60,9 @@ def fill_allowed(node: LocalNode, bundle: OpenedBundle) -> FilledDeclaration:
     declaration = replace(bundle.declaration, assignments=allowed)
     filled = stop_moving_consumers(declaration, bundle.values, holes.fill(declaration, bundle.values))
     refused = [WithheldValue(id_, "this node", f"/{POLICY_FILE}", why) for id_, why in vetoed.items()]
-    return replace(filled, withheld=(*filled.withheld, *refused))
+    return replace(
+        filled, withheld=(*filled.withheld, *refused), stopped=stopped_assignments(bundle.declaration)
+    )
 
 
 def earlier_bundles(node: LocalNode, bundle: OpenedBundle) -> EarlierBundles:

@@ -13,7 +13,7 @@ from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.memory import secrets_on_disk_warnings
-from gitmesh.host.node.pause import paused_assignments
+from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
@@ -69,6 +69,8 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
             not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
         ),
     )
+    for id_ in summary.stopped.intersection(paused):  # or the pause would block the commit that resumes it
+        pause_assignment(node.root, id_, None, node.now)
     network.failed += _guard_ports(node, runtime, with_running_edge(node, bundle.declaration))
     if rollout is not None:
         restart_healthy_periods(node.state, rollout, summary, node.now)

@@ -60,13 +60,17 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
     )
     # A consumer that does not use a new credential yet must not make the vault retire the old one (D2).
     succeeded = {each.assignment for each in summary.outcomes if each.result == APPLIED}
+    # A stopped consumer will start with the newest credential. After a move, a sign-in would also vouch for
+    # data that the service has not seen.
+    succeeded |= summary.stopped - {each.assignment for each in summary.outcomes}
+    succeeded -= {id_ for id_ in summary.stopped if bundle.declaration.assignments[id_].bring}
     sign_in_all(
         bundle.declaration,
         succeeded,
         bundle.values,
         confirmed=confirmed,
         provision_result=provision_result,
-        healthy=summary.works,
+        healthy=summary.stopped.union(summary.works),
     )
     granted = grant_accounts(node.root, bundle.declaration, succeeded)
     provision_result.failed += granted.failed
@@ -101,6 +105,7 @@ def _reconcile_consumers(
     before = replace(before, served=served.consumers, checked=checked)
     urgent = {secret for secret, each in verified.slice.secrets.items() if each.cut_off is not None}
     down, root = set(_stopped_providers(declaration, applied.runtime)), node.root.path
+    down |= applied.summary.stopped
     provision_result = provision.provide(
         declaration,
         running,

@@ -102,6 +102,7 @@ def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings
     if not work.applied.runtime.starts_containers:
         return Surroundings()
     running = work.applied.summary.running.intersection(work.applied.runs)
+    running -= work.applied.summary.stopped
     running -= work.admitted.declaration.untouched  # these still use the addresses from before a transfer
     return check_surroundings(node.root, work.admitted.bundle.declaration, running, node.now)
 
@@ -114,7 +115,7 @@ def _add_step_results(node: LocalNode, result: PullResult, work: StepResults) ->
         work.filled.notes, work.applied.notes, work.provided.notes, *map(_outcome_notes, summary.outcomes)
     )
     result.remarks += [each for each in work.provided.provision.not_run if each not in result.remarks]
-    waits = work.provided.provision.waiting
+    waits = [each for each in work.provided.provision.waiting if each.assignment not in summary.stopped]
     result.unanswered = tuple(each for each in waits if "@" in each.on or each.on == VAULT)
     before = last_reported(load_outbox(node.root), node.name, "stands", AssignmentNote)
     result.stands = tuple(to_format1.assignment_notes(summary, rollout, before, node.now))
@@ -147,6 +148,7 @@ def _collect_findings(
         *conditions.apply_conditions(declaration, summary),
         *map(PullFinding, surroundings.conditions),
     ]
+    found = [each for each in found if each.wait is None or each.wait.assignment not in summary.stopped]
     errors = [error for step in (work.filled, work.applied, work.provided) for error in step.notes.failed]
     errors += conditions.container_errors(summary)
     return conditions.merge_errors(declaration, found, errors, summary.paused)

@@ -1,0 +1,109 @@
+"""Refuse stops that no commit could undo, or that other services or transfers cannot work with (G18)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.mesh import Assignment, Mesh
+from gitmesh.core.model.refusal import Code, Fix, Refusal
+from gitmesh.core.model.route import FORWARD_AUTH
+from gitmesh.core.model.wording import first_and_more
+from gitmesh.core.resolve.bindings import Binding, waits_on_provider
+from gitmesh.core.resolve.fields import UnreadableFieldError
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+_DEPLOYING_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
+_DEFAULT_PORTS = {"ssh": 22, "http": 80, "https": 443}
+_MAX_LISTED = 12
+
+
+def check_stops(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Yield at most one refusal for each stopped assignment."""
+    stopped = [each for each in draft.demand.assignments if each.stopped]
+    if not stopped:
+        return
+    roles = dict.fromkeys(_repository_servers(draft), "serves the mesh's repository")
+    roles |= {id_: f"holds `{seat}`" for seat, id_ in draft.holders.items() if seat in _DEPLOYING_SEATS}
+    transferred = set(_newly_transferred(draft))
+    consumers = _running_consumers(draft.mesh, draft.bindings)
+    for each in stopped:
+        if each.id in roles:
+            yield _refusal(each, f"it {roles[each.id]}, which deployments need")
+        elif each.id in transferred:
+            yield _refusal(each, "a move, restore or upgrade of its data needs it to run")
+        elif dependants := _dependants(each.id, consumers):
+            command = " ".join(("gitmesh stop", *dependants, each.id))
+            fixes = [Fix("stop its dependants too", command)] if roles.keys().isdisjoint(dependants) else []
+            yield _refusal(each, f"it is needed by {first_and_more(dependants, _MAX_LISTED)}", *fixes)
+        else:
+            use, at = "the assignment sets `stopped`", each.at.child("stopped")
+            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "stopped", each.id, use, at)
+
+
+def _refusal(assignment: Assignment, why: str, *fixes: Fix) -> Refusal:
+    return Refusal(
+        Code.SERVICE_STOPPED,
+        assignment.id,
+        f"the service cannot be stopped: {why}",
+        assignment.at.child("stopped"),
+        answers=(Fix("let it run", f"gitmesh resume {assignment.id}"), *fixes),
+    )
+
+
+def _running_consumers(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[str, set[str]]:
+    """Return, by provider, the running services that cannot start or admit visitors without it."""
+    found: dict[str, set[str]] = {}
+    for each in bindings.values():
+        is_needed = waits_on_provider(mesh, each) or each.requirement.contract == FORWARD_AUTH
+        if is_needed and not each.consumer.stopped:
+            found.setdefault(each.by, set()).add(each.consumer.id)
+    return found
+
+
+def _dependants(id_: str, consumers: Mapping[str, set[str]]) -> list[str]:
+    """Return the direct and indirect consumers of `id_`."""
+    found: set[str] = set()
+    pending = [id_]
+    while pending:
+        added = consumers.get(pending.pop(), set()) - found
+        found |= added
+        pending += added
+    return sorted(found)
+
+
+def _newly_transferred(draft: ResolutionDraft) -> Iterator[str]:
+    """Yield the services in the transfers that this commit requests. A stop waits for earlier transfers."""
+    for id_, each in draft.next_record.transfers.items():
+        if id_ not in draft.record.transfers:
+            yield each.spec.assignment
+            for part in each.spec.parts:
+                yield from (part.source.provider, part.target.provider)
+
+
+def _repository_servers(draft: ResolutionDraft) -> Iterator[str]:
+    """Yield the services whose route or port is in the URL of the origin or the mailbox."""
+    remotes = set(_remote_addresses(draft.mesh))
+    hosts = {host for host, _ in remotes}
+    for (id_, name), binding in draft.bindings.items():
+        if binding.requirement.contract == "route" and "name" in binding.contract.asks:
+            with suppress(UnreadableFieldError):  # refused by `check_readable`
+                host = str(draft.reader.ask(binding, "name")).lower()
+                if host in hosts:
+                    yield id_
+                if (host, _DEFAULT_PORTS["https"]) in remotes:
+                    yield binding.by
+        elif port := draft.entries[id_].ports.get(name):
+            node = draft.mesh.nodes[binding.consumer.node]
+            if any((each, port) in remotes for each in (node.name, node.address, node.public)):
+                yield id_
+
+
+def _remote_addresses(mesh: Mesh) -> Iterator[tuple[str, int | None]]:
+    for remote in (mesh.origin, mesh.mailbox or mesh.origin):
+        with suppress(ValueError):
+            url = urlsplit(remote if "://" in remote else f"ssh://{remote.partition(':')[0]}")
+            if url.hostname:
+                yield url.hostname, url.port or _DEFAULT_PORTS.get(url.scheme)

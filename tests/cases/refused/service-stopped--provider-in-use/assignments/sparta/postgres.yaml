@@ -1,0 +1,2 @@
+holds: [mesh-store]
+stopped: true
