@@ -22,7 +22,8 @@ from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.workspace.add_commit import AddCommit
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.pull_requests import PushedBranch, ensure_pull_request, propose_commits
+from gitmesh.app.workspace.publish import push_or_propose
+from gitmesh.app.workspace.pull_requests import PushedBranch, ensure_pull_request
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
@@ -109,10 +110,7 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     ]
     listener.show_notes(notes)
     _commit(addition, after, own, node, listener)
-    if request.pull_request and own.unpushed():
-        added = _pull_request_result(own, node, propose_commits(own, own.title(node)))
-    else:
-        added = _push(own, branch, node, listener) or _wait_until_running(request, after, node, listener)
+    added = _push(request, own, node, listener) or _wait_until_running(request, after, node, listener)
     added = replace(added, connections=wired, notes=[*notes, *added.notes])
     if added.secret is None:
         return added
@@ -144,10 +142,10 @@ def _commit(addition: Addition, after: Checkout, own: AddCommit, node: str, list
     own.commit(own.title(node), paths)
 
 
-def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddResult | None:
-    """Push the commit if on main. Return None once origin's main has it, else an awaits-merge result."""
-    id_ = f"{own.module}@{node}"
-    if branch != "main":
+def _push(request: AddRequest, own: AddCommit, node: str, listener: AddListener) -> AddResult | None:
+    """Publish the commit. Return None once origin's main has it, else an awaits-merge result."""
+    id_, branch = f"{own.module}@{node}", own.branch()
+    if branch != "main" and not (request.pull_request and own.unpushed()):
         return AddResult(
             result="awaits-merge",
             assignment=id_,
@@ -158,8 +156,8 @@ def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddR
             ],
         )
     if own.unpushed():
-        if not own.push(f"gitmesh add {own.module}"):
-            return _pull_request_result(own, node, propose_commits(own, own.title(node)))
+        if proposal := push_or_propose(own, own.title(node), pull_request=request.pull_request):
+            return _pull_request_result(own, node, proposal)
         listener.pushed(id_)
     return None
 

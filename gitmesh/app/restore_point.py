@@ -17,7 +17,8 @@ from gitmesh.app.workspace.assignment_draft import open_assignment
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
+from gitmesh.app.workspace.publish import push_or_propose
+from gitmesh.app.workspace.pull_requests import PushedBranch
 from gitmesh.app.workspace.restore_request import next_request, put_restore_request, reset_images, saved_data
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.backup import DAY, Point
@@ -100,7 +101,7 @@ def request_restore(
         confirm(restore)
         write_changes(open_mesh(folder), changes)
         clone.commit(title, changes)
-    return restore, None if not clone.unpushed() or clone.push() else propose_commits(clone, title)
+    return restore, push_or_propose(clone, title)
 
 
 def _is_under_way(checkout: Checkout, restore: PointRestore, *, is_idle: bool) -> bool:

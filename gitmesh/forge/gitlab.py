@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from typing import Any, Self
 from urllib.parse import quote, urlsplit
@@ -114,15 +115,15 @@ class GitLab(Forge):
         return [_parse_merge_request(each) for each in listed]
 
     def open_pull_request(self, branch: str, title: str, body: str = "") -> PullRequest:
-        request = {"source_branch": branch, "target_branch": "main", "title": title, "description": body}
+        request = {"source_branch": branch, "target_branch": "main", "title": title}
+        request["description"] = _without_quick_actions(body)
         return _parse_merge_request(self.call("POST", "/merge_requests", request))
 
     def new_pull_request_url(self, branch: str) -> str:
         return f"{self.url}/-/merge_requests/new?merge_request%5Bsource_branch%5D={branch}"
 
     def upsert_comment(self, number: int, marker: str, text: str) -> None:
-        # GitLab executes lines that start with a slash, such as /merge, unless they are indented.
-        body = {"body": f"{marker}\n{text}".replace("\r", "").replace("\n/", "\n /")}
+        body = {"body": _without_quick_actions(f"{marker}\n{text}")}
         notes, author = f"/merge_requests/{number}/notes", self.user()
         for each in self.read_all(notes):
             if each["body"].startswith(marker) and each["author"]["username"] == author:
@@ -191,6 +192,11 @@ def _merge_settings(rule: Any) -> dict[str, object]:
 
 def _expiry(grant: Any) -> dict[str, str]:
     return {"expires_at": grant["expires_at"]} if grant.get("expires_at") else {}
+
+
+def _without_quick_actions(text: str) -> str:
+    """Indent lines that start with a slash, such as /merge, which GitLab would execute."""
+    return re.sub(r"(?m)^/", " /", text.replace("\r", ""))
 
 
 def _parse_merge_request(data: Any) -> PullRequest:

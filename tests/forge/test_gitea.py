@@ -10,7 +10,8 @@ from unittest.mock import patch
 
 import pytest
 
-from gitmesh.app.workspace.pull_requests import propose
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.publish import publish_edit
 from gitmesh.forge.base import DeployKey, Forge
 from gitmesh.forge.client import ApiClient, ForgeError, ForgeProblem
 from gitmesh.forge.connect import detect_kind, open_forge
@@ -169,7 +170,9 @@ def test_only_a_passing_pull_request_merges(
     monkeypatch.setenv("GITMESH_FORGE_TOKEN", origin.token)
     for number, title in enumerate(("bad", "good"), 1):
         (clone / title).touch()
-        assert propose(clone, title, [title]).url == f"{origin.url}/pulls/{number}"
+        proposal = publish_edit(OperatorClone(clone), title, [title], check=False)
+        assert proposal and proposal.url == f"{origin.url}/pulls/{number}"
+        assert git(clone, "rev-parse", proposal.branch) in origin.call("GET", f"/pulls/{number}")["body"]
         assert runner.run_next().passed == (title == "good")
     for force in (False, True):
         with pytest.raises(ForgeError, match="status checks"):

@@ -18,21 +18,22 @@ from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import open_forge
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.forge.mock_forges import TOKEN, MockForge, running_mock
+ import write_script
 from tests.template import TEMPLATE
 
 SET = "set gitea@athens workers 4"
 ASSIGNMENT = "assignments/athens/gitea.yaml"
 
 
-def settings_for(mock: MockForge) -> str:
-    return f"{FILES['mesh.yaml']}forge: {{kind: github, url: '{mock.url}/acme/mesh'}}\n"
+def settings_for(mock: MockForge, kind: str = "github") -> str:
+    return f"{FILES['mesh.yaml']}forge: {{kind: {kind}, url: '{mock.url}/acme/mesh'}}\n"
 
 
 @pytest.fixture
-def clone(mock: MockForge, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def clone(mock: MockForge, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: TOKEN)
-    open_forge("github", f"{mock.url}/acme/mesh").create()
-    commit(write_mesh(tmp_path / "seed", mesh=settings_for(mock)))
+    open_forge(kind, f"{mock.url}/acme/mesh").create()
+    commit(write_mesh(tmp_path / "seed", mesh=settings_for(mock, kind)))
     git(tmp_path, "clone", "-q", "--bare", "seed", "origin")
     git(tmp_path, "clone", "-q", "origin", "clone")
     return tmp_path / "clone"
@@ -74,14 +75,38 @@ def test_edits_on_a_branch_share_a_pull_request_on_the_forge_of_main(clone: Path
 
 
 def test_other_work_is_never_published(clone: Path) -> None:
-    (clone / "assignments/delphi/caddy.yaml").unlink()
-    run_with_pr(clone, SET, code=1)
-    git(clone, "restore", ".")
     (clone / "nodes/corinth.yaml").write_text("address: 10.7.0.14\n")
-    run_with_pr(clone, SET, code=1)
+    assert git(clone, "diff", "--name-only", "main", run_with_pr(clone, SET)["branch"]) == ASSIGNMENT
     commit(clone)
     run_with_pr(clone, SET, code=1)
     assert (clone / ASSIGNMENT).read_text() == FILES[ASSIGNMENT]
+
+
+@pytest.mark.parametrize("kind", ["github", "gitlab"])
+@pytest.mark.parametrize("follows_hint", [False, True])
+def test_sync_proposes_its_plan_if_main_is_protected(
+    clone: Path, mock: MockForge, kind: str, follows_hint: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hook = '[ "$1" != refs/heads/main ] || { echo protected branch; exit 1; }'
+    write_script(clone.with_name("origin") / "hooks/update", hook)
+    monkeypatch.chdir(clone)
+    command = f"{SET} --sync"
+    if follows_hint:
+        command = CliRunner().invoke(cli, SET).stdout.partition("next: gitmesh ")[2].partition("#")[0]
+    done = CliRunner().invoke(cli, f"{command} --format=json")
+    assert (done.exit_code, json.loads(done.stdout)["pull_request"]["problem"]) == (75, None)
+    path, key = ("/pulls", "body") if kind == "github" else ("/merge_requests", "description")
+    (request,) = open_forge(kind, f"{mock.url}/acme/mesh").read_all(path)
+    assert request["title"] == "Set gitea@athens workers"
+    assert "**gitmesh plan:**" in request[key] and "gitea@athens" in request[key]
+    assert git(clone, "status", "-sb") == "## main...origin/main"
+
+
+@pytest.mark.parametrize("kind", ["gitlab"])
+def test_a_description_runs_no_quick_action(clone: Path, mock: MockForge) -> None:
+    forge = open_forge("gitlab", f"{mock.url}/acme/mesh")
+    forge.open_pull_request("topic", "Title", "/merge\r\n/close")
+    assert forge.read_all("/merge_requests")[0]["description"] == " /merge\n /close"
 
 
 def test_an_edit_without_effect_opens_nothing(clone: Path) -> None:

@@ -18,7 +18,7 @@ from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.pull_requests import propose_commits
+from gitmesh.app.workspace.publish import push_or_propose
 from gitmesh.app.workspace.save_edits import edit_errors, exposed_input_warnings, write_changes
 from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.condition import MAIN, Reason
@@ -46,7 +46,7 @@ def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     """Commit changed settings and push them, or open a pull request. Return the remaining commands."""
     check_storage_url(request.url)
     clone = OperatorClone(request.folder)
-    if (branch := clone.branch()) == "main":
+    if clone.branch() == "main":
         clone.fast_forward(_TITLE)
     if has_uncommitted(request.folder, "mesh.yaml"):
         raise CommandError("mesh.yaml has uncommitted changes\ncommit or discard them first")
@@ -54,9 +54,9 @@ def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     if changes := _changed_files(checkout, request, ask):
         write_changes(checkout, changes)
         clone.commit(_TITLE, changes)
-    if branch == "main" and clone.push(f"gitmesh backup enable {request.url}"):
+    if (proposal := push_or_propose(clone, _TITLE)) is None:
         return []
-    warn(propose_commits(clone, _TITLE).describe())
+    warn(proposal.describe())
     return ["git switch main  # once the pull request is merged"]
 
 

@@ -9,8 +9,9 @@ from gitmesh.app.ci.files import CiFiles
 from gitmesh.app.errors import CommandError
 from gitmesh.app.forge_setup.ssh_access import find_host_keys
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.operator_clone import PROTECTED, OperatorClone, format_git_output
-from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.publish import PushFailedError, push_or_propose
+from gitmesh.app.workspace.pull_requests import PushedBranch
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.deploy.standby import ROLE_VARIABLE
 from gitmesh.forge.base import Forge
@@ -68,17 +69,13 @@ def commit_changes(
     clone.commit(title, changes)
 
 
-def push_or_propose(clone: OperatorClone, title: str = COMMIT_TITLE) -> PushedBranch | None:
-    """Push the new commit, if there is one. If main is protected, return its pull request."""
-    if not clone.unpushed():
-        return None
-    done = clone.run_git("push", "--quiet", "origin", "main")
-    if done.returncode == 0:
-        return None
-    if PROTECTED.search(done.stderr):
-        return propose_commits(clone, title)
-    clone.git("reset", "--quiet", "--keep", "origin/main")  # the next run commits on the latest main
-    raise CommandError(f"the push to origin failed:\n{format_git_output(done)}")
+def push_or_drop(clone: OperatorClone, title: str = COMMIT_TITLE) -> PushedBranch | None:
+    """Publish a generated commit. Drop it if the push fails, so that the next run uses the latest main."""
+    try:
+        return push_or_propose(clone, title)
+    except PushFailedError:
+        clone.git("checkout", "--quiet", "-B", "main", "origin/main")
+        raise
 
 
 def cancel_hint(clone: OperatorClone) -> str:

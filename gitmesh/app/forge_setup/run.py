@@ -18,7 +18,7 @@ from gitmesh.app.forge_setup.mesh_files import (
     COMMIT_TITLE,
     cancel_hint,
     commit_changes,
-    push_or_propose,
+    push_or_drop,
     setup_changes,
     yields_to_ci,
 )
@@ -150,7 +150,7 @@ class _Setup(Struct):
             )
         if source is None:
             self._step("history", "push main", partial(self._push_first, origin))
-        elif not self.options.dry_run and (proposal := push_or_propose(self.clone)):
+        elif not self.options.dry_run and (proposal := push_or_drop(self.clone)):
             self.result.waiting["main"] = f"a merge; {proposal.describe()}"
             if "mesh.yaml" in changes:
                 return

@@ -63,9 +63,7 @@ def check_unpublished(
                 *root,
             ]
             if local > main.trusted.root.version:
-                warnings = [
-                    f"trust root {local} is in this clone but not on main: git add -A, commit and push"
-                ]
+                warnings = [f"trust root {local} is in this clone but not on main: gitmesh sync --commit"]
             # If main is refused, a revoked node's secrets are unknown, but the refusal must be reported.
             with suppress(*_INSPECTION_ERRORS):
                 warnings += main_inspection.incomplete_revocations(checkout, main, revoked)
@@ -99,4 +97,4 @@ def _uncommitted_warnings(checkout: Checkout) -> list[str]:
         found.append("this clone has rotation requests that are not committed")
     if PENDING_ROOT_PATH in checkout.files and has_uncommitted(checkout.folder, PENDING_ROOT_PATH):
         found.append(f"{PENDING_ROOT_PATH} is not committed, so other operators cannot sign it")
-    return [f"{each}: git add -A, commit and push" for each in found]
+    return [f"{each}: gitmesh sync --commit" for each in found]

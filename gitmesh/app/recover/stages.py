@@ -28,6 +28,7 @@ from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder, host_git, ta
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.publish import push_main
 from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.backup import CREDENTIAL
@@ -234,7 +235,7 @@ class MeshRecovery(Struct, frozen=True):
         clone = OperatorClone(self.folder)
         if clone.git("status", "--porcelain"):
             clone.commit(_TITLE + subject, ["."])
-        if clone.unpushed() and not clone.push():
+        if clone.unpushed() and not push_main(clone):
             self.plan.commit = clone.git("rev-parse", "HEAD")
             self.plan.save(self.folder)
             proposal = propose_commits(clone, _TITLE + subject)

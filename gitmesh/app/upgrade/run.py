@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.forge_setup.mesh_files import changes_to_commit, commit_changes, push_or_propose
+from gitmesh.app.forge_setup.mesh_files import changes_to_commit, commit_changes, push_or_drop
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.nodes.waker import START_DEPLOY
 from gitmesh.app.status import status_errors
@@ -97,7 +97,7 @@ def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> Pu
     if changes := changes_to_commit(clone.folder, release_changes(main)):
         on_progress(f"committing {join_with_and(sorted(changes))}")
         commit_changes(clone, changes, COMMIT_TITLE)
-    return push_or_propose(clone, COMMIT_TITLE)
+    return push_or_drop(clone, COMMIT_TITLE)
 
 
 def _deploy(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None]) -> Outcome:

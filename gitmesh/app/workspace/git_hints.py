@@ -239,7 +239,7 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
 
 def gitignore_warnings(checkout: Checkout) -> Iterator[Refusal]:
     """Yield a warning for each mesh file that git ignores."""
-    for path in _mesh_files_among(checkout, ignored_files(checkout.folder)):
+    for path in mesh_files_among(checkout, ignored_files(checkout.folder)):
         add = Fix("add the file if it contains no secrets", shlex.join(("git", "add", "-f", path)))
         message = "git ignores this file, so it would not be committed or deployed"
         yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
@@ -252,7 +252,7 @@ def untracked_warnings(checkout: Checkout) -> Iterator[Refusal]:
     """
     if checkout.commit is not None or checkout.record is EMPTY:
         return
-    if (paths := _mesh_files_among(checkout, unadded_files(checkout.folder))) and checkout.deployed_commit():
+    if (paths := mesh_files_among(checkout, unadded_files(checkout.folder))) and checkout.deployed_commit():
         more = f" (along with {len(paths) - 1} more)" if paths[1:] else ""
         message = f"this file is part of the mesh but is untracked{more}, so `git commit -a` would omit it"
         add = Fix(
@@ -268,7 +268,7 @@ def stage_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
     invalid.
     """
     new = [] if checkout.record is EMPTY else unadded_files(checkout.folder)
-    read = sorted({*_mesh_files_among(checkout, new), *{*written}.intersection(new)})
+    read = sorted({*mesh_files_among(checkout, new), *{*written}.intersection(new)})
     return "git add -A" if len(read) == len(new) else f"git add -u && {_git_add_command(checkout, read)}"
 
 
@@ -277,7 +277,7 @@ def _git_add_command(checkout: Checkout, paths: Iterable[str]) -> str:
     return shlex.join(("git", "add", *(f":/{each}" if is_below else each for each in paths)))
 
 
-def _mesh_files_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
+def mesh_files_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
     """Return the `paths` that the mesh reads, without stray files such as a `.env` beside a module."""
     named = {
         f"{folder}/{name}"

@@ -1,12 +1,12 @@
-"""Fetch, commit and push in an operator's clone, using the operator's own git configuration."""
+"""Fetch and commit in an operator's clone, using the operator's own git configuration."""
 
 from __future__ import annotations
 
 import getpass
 import os
-import re
 import subprocess
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,9 +16,7 @@ from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.repo.git.run import without_credentials
-
-PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
-"""Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
+from gitmesh.repo.git.tree import unadded_files
 
 
 class OperatorClone(Struct, frozen=True):
@@ -58,10 +56,18 @@ class OperatorClone(Struct, frozen=True):
             *listed, failed="origin has no main branch", fix="git push -u origin main"
         ).splitlines()
 
+    def changed_paths(self, *compared: str) -> set[str]:
+        """Return the paths that `git diff` lists for these arguments."""
+        listed = self.run_git("diff", "--name-only", "--no-renames", "-z", *compared, "--").stdout
+        return set(listed.split("\0")[:-1])
+
+    def uncommitted(self) -> set[str]:
+        """Return the staged, unstaged and untracked paths."""
+        return {*self.changed_paths("--staged"), *self.changed_paths(), *unadded_files(self.folder)}
+
     def commit(self, title: str, paths: Collection[str]) -> None:
         """Commit only these paths, whatever else is staged."""
-        if existing := [each for each in paths if (self.folder / each).exists()]:
-            self.git("add", "--", *existing)
+        self._stage(paths)
         user = getpass.getuser()
         # Git guesses an author only if the host name has a domain.
         usual = {"user.name": user, "user.email": f"{user}@localhost"}
@@ -72,20 +78,28 @@ class OperatorClone(Struct, frozen=True):
         failed = "the files were written, but `git commit` failed"
         self.git(*settings, "commit", "--quiet", "--only", message, "--", *paths, failed=failed)
 
-    def push(self, retry: str = "git push") -> bool:
-        """Push main and return True, or return False if main is protected."""
-        done = self.run_git("push", "--quiet", "origin", "main")
-        if done.returncode == 0:
-            return True
-        if not PROTECTED.search(done.stderr):
-            raise CommandError(
-                "the push to origin failed:\n"
-                f"{format_git_output(done)}\n"
-                "the commit remains in this clone; to drop it, run `git reset --keep origin/main`\n"
-                "to retry after fixing the problem:",
-                retry,
-            )
-        return False
+    @contextmanager
+    def tentative_commit(self, title: str, paths: Collection[str]) -> Iterator[None]:
+        """Commit `paths`, if any. If the block fails before a push, remove the commit but keep the files."""
+        parent = self.git("rev-parse", "HEAD")
+        try:
+            if paths:
+                self.commit(title, paths)
+            yield
+        except BaseException:
+            if self.git("rev-list", "-1", "HEAD", "--not", parent, "--remotes=origin"):
+                self.git("reset", "--quiet", "--soft", parent)
+                self.git("reset", "--quiet", "--", *paths)
+            raise
+
+    def discard(self, paths: Collection[str]) -> None:
+        """Return these paths to their state in HEAD, which deletes new files."""
+        self._stage(paths)
+        self.git("restore", "--source=HEAD", "--staged", "--worktree", "--", *paths)
+
+    def _stage(self, paths: Collection[str]) -> None:
+        if existing := [each for each in paths if (self.folder / each).exists()]:
+            self.git("add", "--", *existing)
 
     def git(self, *arguments: str, failed: str = "git failed", fix: str | None = None) -> str:
         done = self.run_git(*arguments)

@@ -5,20 +5,21 @@ from __future__ import annotations
 import hashlib
 import re
 import shlex
-from collections.abc import Collection
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
-from gitmesh.app.workspace.origin import moved_origin_error
+from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import FORGES, normalise_url, open_forge
-from gitmesh.repo.git.tree import open_tree, unadded_files
-from gitmesh.trust.documents import MOVED_REF
+from gitmesh.repo.git.run import RepoError
+from gitmesh.report import markdown
+from gitmesh.report.plan import as_markdown
 
 _PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
 
@@ -35,45 +36,6 @@ class PushedBranch(Struct, frozen=True):
             return f"pull request: {self.url}"
         link = f": {self.url}" if self.url else ""
         return f"pushed the branch {self.branch}, but {self.problem}\nopen the pull request yourself{link}"
-
-
-def prepare_proposal(folder: Path, draft: str = "") -> None:
-    """Update main before an edit. Raise CommandError if the edit could publish or depend on other work.
-
-    The file `draft` may be uncommitted, because the edit completes it.
-    """
-    clone = OperatorClone(folder)
-    branch = clone.branch()
-    changed = clone.git("diff", "--name-only", "HEAD", "--").splitlines()
-    mesh_files = {*open_tree(folder).files, *open_tree(folder, "HEAD").files}
-    if paths := sorted((mesh_files - {draft}) & {*changed, *unadded_files(folder)}):
-        raise CommandError(
-            f"--pr cannot be used while mesh files have uncommitted changes: {', '.join(paths)}\n"
-            "stash them, or commit them on a branch to include them in the pull request"
-        )
-    if clone.run_git("fetch", "--quiet", "origin", MOVED_REF).returncode == 0:
-        raise moved_origin_error(folder, "FETCH_HEAD")
-    if branch == "main":
-        clone.fast_forward()
-    elif _is_squashed(clone):
-        raise CommandError(f"the branch {branch} is already merged; nothing was written", "git switch main")
-
-
-def _is_squashed(clone: OperatorClone) -> bool:
-    """Return whether main has this branch's changes but not its commits, so that further edits conflict."""
-    clone.git("fetch", "--quiet", "origin", failed="cannot fetch from origin", fix="git fetch")
-    edited, different = (
-        set(clone.run_git("diff", "--name-only", "--no-renames", each, "--").stdout.splitlines())
-        for each in ("origin/main...HEAD", "origin/main..HEAD")
-    )
-    return bool(edited) and edited.isdisjoint(different)
-
-
-def propose(folder: Path, title: str, paths: Collection[str]) -> PushedBranch:
-    """Commit `paths` and open a pull request. Raises CommandError."""
-    clone = OperatorClone(folder)
-    clone.commit(title, paths)
-    return propose_commits(clone, title)
 
 
 def propose_commits(clone: OperatorClone, title: str) -> PushedBranch:
@@ -98,9 +60,25 @@ def ensure_pull_request(folder: Path, branch: str, title: str, link: str | None 
         link = link or FORGES[location.kind](normalise_url(location.url), "").new_pull_request_url(branch)
         forge = open_forge(location.kind, location.url)
         existing = (each for each in forge.pull_requests() if each.branch == branch and not each.from_fork)
-        return PushedBranch(branch, (next(existing, None) or forge.open_pull_request(branch, title)).url)
+        request = next(existing, None) or forge.open_pull_request(branch, title, _plan_body(folder, branch))
+        return PushedBranch(branch, request.url)
     except ForgeError as error:
         return PushedBranch(branch, link, error.message)
+
+
+def _plan_body(folder: Path, branch: str) -> str:
+    """Return a pushed branch's plan or refusals as Markdown. It names the commit, since more may follow."""
+    # A single-branch clone does not track the branches that it pushes.
+    tip = git_output(folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}") or branch
+    try:
+        head = open_mesh(folder, tip)
+        change = plan_checkout(head, git_output(folder, "merge-base", "origin/main", tip))
+    except UnresolvedCommitError as refused:
+        refusals = markdown.render(refused.refusals, refused.checkout.files)
+        return f"There is no plan, because {refused.side} {refused.checkout.commit} is refused.\n\n{refusals}"
+    except (CommandError, RepoError):
+        return "The plan could not be computed. Run `gitmesh plan` on this branch."
+    return f"As of {head.commit}:\n\n{as_markdown(change.plan, change.base.where)}"
 
 
 def _move_to_new_branch(clone: OperatorClone, title: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import signal
 import stat
 import time
@@ -10,7 +11,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, ConcurrentEditError
@@ -20,6 +21,7 @@ from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import stage_command, with_history
 from gitmesh.app.workspace.local_git import git_output
+from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.plaintext_passwords import AS_HANDED, plaintext_password_warnings
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
@@ -37,7 +39,19 @@ from gitmesh.report.safe import safe
 Changes = Mapping[str, bytes | None]
 """The new content of each file by path. None removes the file."""
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
-_written_paths: ContextVar[set[str]] = ContextVar("written_paths")
+COMMIT_AND_SYNC = "gitmesh sync --commit"
+
+
+class WriteLog(Struct):
+    """The files that a command changed in `folder`, and those that already had the wanted content."""
+
+    folder: Path | None = None
+    before: dict[str, bytes | None] = field(default_factory=dict)
+    after: dict[str, bytes | None] = field(default_factory=dict)
+    up_to_date: set[str] = field(default_factory=set)
+
+
+_write_log: ContextVar[WriteLog] = ContextVar("write_log")
 
 
 class MeshEdit(Struct, frozen=True):
@@ -76,6 +90,7 @@ def save_edit(edit: MeshEdit) -> SavedEdit:
     notes = [*edit.notes, *_edit_warnings(after, effective)]
     after.require_settings()  # an edit that repairs mesh.yaml is allowed
     write_changes(checkout, effective)
+    _write_log.get(WriteLog()).up_to_date.update(changes.keys() - effective.keys())
     remaining = _remaining_refusals(checkout, after, set(changes), edit.about)
     without_record = (
         {each.message for each in _refusals_with_history(replace(after, record=EMPTY))}
@@ -117,19 +132,20 @@ def exposed_input_warnings(checkout: Checkout, inputs: Iterable[Path]) -> list[s
 
 
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
-    """Return the "next:" line after an edit. It adds new files, which `git diff` and `commit -a` skip."""
-    added = [path for path, action in actions if action == "added"]
-    review = f"{stage_command(after, added)}, git diff --staged" if added else "git diff"
-    return safe(f"next: {review}, gitmesh check, {publish_steps(after)}")
-
-
-def publish_steps(checkout: Checkout) -> str:
-    """Return the steps that commit an edit and get it to main, which a forge protects from pushes."""
-    if not checkout.mesh.forge:
-        return "git commit -a, git push && gitmesh sync"
-    steps = "git commit -a, git push -u origin HEAD, then open a pull request"
-    is_on_main = git_output(checkout.folder, "branch", "--show-current") == MAIN
-    return f"git switch -c BRANCH, {steps}" if is_on_main else steps
+    """Return the "next:" line after an edit: deploy it, or only commit it if this clone cannot deploy."""
+    folder = after.folder
+    branch = git_output(folder, "branch", "--show-current")
+    is_pushed = git_output(folder, "rev-parse", "--verify", f"refs/remotes/origin/{MAIN}")
+    is_elsewhere = not Path.cwd().is_relative_to(folder.resolve())
+    start = f"next: cd {shlex.quote(str(folder))} && " if is_elsewhere else "next: "
+    if branch and reviewed_forge(folder):
+        return safe(f"{start}{COMMIT_AND_SYNC}  # opens a pull request")
+    if branch == MAIN and is_pushed and "trust/1.root.json" in after.files:
+        return safe(f"{start}{COMMIT_AND_SYNC}")
+    if not branch:
+        return safe(f"{start}gitmesh check")
+    stage = stage_command(after, [path for path, action in actions if action == "added"])
+    return safe(f"{start}gitmesh check && {stage} && git commit -m 'Update the mesh'")
 
 
 @contextmanager
@@ -182,17 +198,22 @@ def write_changes(checkout: Checkout, changes: Changes) -> None:
                 with suppress(OSError):  # report the first error
                     _write_or_remove(root, path, before.get(path))
             raise
-        _written_paths.get(set()).update(path for path in done if changes[path] != before.get(path))
+        log = _write_log.get(WriteLog())
+        log.folder = checkout.folder
+        for path in done:
+            if changes[path] != before.get(path):
+                log.before.setdefault(path, before.get(path))
+                log.after[path] = changes[path]
 
 
 @contextmanager
-def recording_writes() -> Iterator[set[str]]:
-    """Yield a set that collects the paths that `write_changes` changes during the block."""
-    token = _written_paths.set(set())
+def recording_writes() -> Iterator[WriteLog]:
+    """Yield a log of what `write_changes` changes during the block."""
+    token = _write_log.set(WriteLog())
     try:
-        yield _written_paths.get()
+        yield _write_log.get()
     finally:
-        _written_paths.reset(token)
+        _write_log.reset(token)
 
 
 def _write_or_remove(root: RootDir, path: str, blob: bytes | None) -> None:

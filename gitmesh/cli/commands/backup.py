@@ -16,6 +16,7 @@ from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.report.safe import safe
 
 _name_argument = click.argument("name", required=False, shell_complete=completers.assignments_and_modules)
@@ -54,6 +55,7 @@ def backup() -> None:
     metavar="MINUTES",
     help="Wait this long for the first backups.",
 )
+@implied_sync_option
 @repo_option
 @format_option
 def enable(

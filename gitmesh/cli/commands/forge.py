@@ -11,6 +11,7 @@ import click
 from gitmesh.cli.commands.forge_feedback import comment, token
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.report.safe import safe
 
 _EXAMPLE = "Example: gitmesh forge setup https://github.com/acme/mesh"
@@ -44,6 +45,7 @@ def forge() -> None:
     metavar="MINUTES",
     help="Wait up to MINUTES for the nodes to reach the forge, and again for them to switch. Default: 6.",
 )
+@implied_sync_option
 @repo_option
 @format_option
 def setup(

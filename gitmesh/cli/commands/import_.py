@@ -56,7 +56,7 @@ def compose(
     questions for you, and settings that were left out. The exit code is 1 if anything was left out.
 
     Recognised secrets are neither written nor shown. All other values are written in plain text, so review
-    the module before you commit. --pr pushes it immediately, and therefore needs --yes.
+    the module before you commit. --sync and --pr push it immediately, and therefore need --yes.
 
     Importing again shows the changes in the Compose files, and --yes applies them. Your own edits are kept,
     and so are settings that were removed from the Compose files.
@@ -64,7 +64,7 @@ def compose(
     with report_errors_as(form):
         if is_proposing() and not (yes or dry_run):
             raise UsageError(
-                "--pr would push any unrecognised secrets in plain text\n"
+                "this would push any unrecognised secrets in plain text\n"
                 "review the module with --dry-run, then pass --yes"
             )
         try:

@@ -29,14 +29,14 @@ from gitmesh.app.nodes.lifecycle import (
     withdraw_pending_vault,
 )
 from gitmesh.app.nodes.remote_enrol import enrol_on
-from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
-from gitmesh.app.workspace.pull_requests import propose
-from gitmesh.app.workspace.save_edits import publish_steps
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.publish import publish_edit
+from gitmesh.app.workspace.save_edits import next_step
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node
@@ -53,6 +53,7 @@ from gitmesh.report.safe import safe
 from gitmesh.trust.enrolment import LIMIT, enrolment_from_line
 from gitmesh.trust.enrolment import fingerprint as fingerprint_of
 
+_enrolment_pr_option = partial(pr_option, enrols="nodes/{name}.yaml")
 _token_file_option = click.option(
     "--token-file",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -84,7 +85,7 @@ def node() -> None:
 @_enrol_on_option
 @_token_file_option
 @click.option("--yes", "-y", is_flag=True, help="With --on, add ufw rules, commit and push without asking.")
-@pr_option
+@_enrolment_pr_option
 @repo_option
 def add(
     name: str,
@@ -109,8 +110,8 @@ def add(
     """
     if host is None and is_proposing():
         raise UsageError(
-            "--pr needs --on, because the node has no keys yet\n"
-            "omit --pr here, and pass it to `gitmesh node accept`"
+            "--sync and --pr need --on, because the node has no keys yet\n"
+            "omit the flag here, and pass it to `gitmesh node accept`"
         )
     _check_token_options(host, token_file)
     checkout = open_mesh(repo)
@@ -131,7 +132,7 @@ def add(
     _enrol_machine(checkout, file, host, yes=yes)
     _update_forge(checkout, name)
     if not is_proposing():
-        _offer_push(checkout.folder.resolve(), file, yes=yes)
+        _offer_push(checkout, file, yes=yes)
 
 
 def _enrol_machine(checkout: Checkout, file: NodeFile, host: str, *, yes: bool) -> None:
@@ -179,25 +180,19 @@ def _may_publish(folder: Path, question: str, *, yes: bool) -> bool:
     return False
 
 
-def _offer_push(folder: Path, file: NodeFile, *, yes: bool) -> None:
-    """Offer to commit and push only the node's file. Otherwise, print the commands to do so."""
-    if reviewed_forge(folder):
-        _offer_pull_request(folder, file, yes=yes)
+def _offer_push(checkout: Checkout, file: NodeFile, *, yes: bool) -> None:
+    """Offer to publish only the node's file. Otherwise, print the next step."""
+    clone = OperatorClone(checkout.folder)
+    has_forge = reviewed_forge(clone.folder) is not None
+    if not _may_publish(clone.folder, "Open a pull request?" if has_forge else "Commit and push?", yes=yes):
+        click.echo(next_step(checkout, [(file.path, "added")]))
         return
-    lines = f"git add {file.path} && git commit -qm 'Add the node {file.name}' {file.path} && git push -q"
-    if _may_publish(folder, "Commit and push?", yes=yes):
-        run_steps([ShellStep(folder, lines)], print_step)
-        click.echo(f"next: gitmesh add MODULE --node {file.name}")
-    else:
-        click.echo(f"next: {lines}")
-
-
-def _offer_pull_request(folder: Path, file: NodeFile, *, yes: bool) -> None:
-    if _may_publish(folder, "Open a pull request?", yes=yes):
-        for line in propose(folder, f"Add the node {file.name}", [file.path]).describe().splitlines():
-            click.echo(safe(line))
-    else:
-        click.echo(f"next: commit {file.path} on a branch and open a pull request")
+    # The machine is already enrolled, so a refusal elsewhere in the mesh must not hold back its keys.
+    proposal = publish_edit(
+        clone, f"Add the node {file.name}", [file.path], check=False, pull_request=has_forge
+    )
+    result = proposal.describe() if proposal else f"next: gitmesh add MODULE --node {file.name}"
+    click.echo("\n".join(map(safe, result.splitlines())))
 
 
 @node.command(epilog="Example: gitmesh node accept athens")
@@ -210,7 +205,7 @@ def _offer_pull_request(folder: Path, file: NodeFile, *, yes: bool) -> None:
     "that the node printed.",
 )
 @credentials_option
-@partial(pr_option, draft="nodes/{name}.yaml")
+@_enrolment_pr_option
 @repo_option
 def accept(
     name: str, fingerprint: str | None, document: Path | None, credentials: Path | None, repo: Path | None
@@ -245,7 +240,7 @@ def accept(
             "and write to the mailbox:"
         )
         click.echo(f"  {keys.git}")
-    print_commit_hint(f"next: git add {file.path}, {publish_steps(checkout)}")
+    print_commit_hint(next_step(checkout, [(file.path, "added")]))
 
 
 def _read_enrolment_file(path: Path) -> bytes:
@@ -389,7 +384,7 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
 @click.argument("name", shell_complete=completers.nodes)
 @_enrol_on_option
 @_token_file_option
-@pr_option
+@_enrolment_pr_option
 @repo_option
 def replace(name: str, host: str | None, token_file: Path | None, repo: Path | None) -> None:
     """Replace a lost node with a new machine.
@@ -409,7 +404,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
         _issue_and_print_token(checkout, file, token_file)
     else:
         _enrol_machine(checkout, file, host, yes=False)
-        print_commit_hint(f"next: git add {file.path}, {publish_steps(checkout)}")
+        print_commit_hint(next_step(checkout, [(file.path, "added")]))
     _update_forge(checkout, name)
     to_stderr = host is None and token_file is None  # standard output has the token
     if checkout.mesh.nodes[name].state != "revoked":

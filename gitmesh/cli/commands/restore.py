@@ -24,6 +24,7 @@ from gitmesh.cli.options import credentials_option, format_option, repo_option, 
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.prompts import confirm
+from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.model.ids import assignment_of
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ _PROGRESS_SECONDS = 15
 )
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
+@implied_sync_option
 @wait_option("the restored services to run", default=120)
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
 @on_option

@@ -16,15 +16,21 @@ from gitmesh.cli.output.json_errors import report_errors_as
 
 @click.command(epilog="Example: gitmesh sync gitea")
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=completers.nodes_and_services)
+@click.option(
+    "--commit",
+    is_flag=True,
+    help="First check, commit and push all changed mesh files and unpushed commits. If main is protected, "
+    "open a pull request instead and exit with 75.",
+)
 @wait_option("the outcome", minimum=1)
 @repo_option
 @format_option
-def sync(names: Sequence[str], wait: int, repo: Path | None, form: str) -> None:
+def sync(names: Sequence[str], commit: bool, wait: int, repo: Path | None, form: str) -> None:
     """Deploy main now and wait until it is healthy.
 
-    Run it after `git push`. It starts the controller and the pulls of the affected nodes over SSH, as root or
-    with passwordless sudo. Nodes verify the deployment as usual. If SSH cannot reach a node, sync reports it
-    and continues with the others. Ctrl-C stops only the wait.
+    Run it after a push or merge. It starts the controller and the pulls of the affected nodes over SSH, as
+    root or with passwordless sudo. Nodes verify the deployment as usual. If SSH cannot reach a node, sync
+    reports it and continues with the others. Ctrl-C stops only the wait.
 
     Pass the NAME of a node, module or assignment to ignore problems elsewhere. Other nodes still apply main
     on their timers.
@@ -32,9 +38,11 @@ def sync(names: Sequence[str], wait: int, repo: Path | None, form: str) -> None:
     Exits with 0 if everything is healthy, 3 if main is refused, 75 if the deployment has expired or fails
     verification, and otherwise 1.
     """
+    from gitmesh.cli.output.published import publish_and_print
     from gitmesh.cli.output.sync import sync_with_progress
 
     with report_errors_as(form):
-        output = sync_with_progress(repo, names, wait)
+        proposed = publish_and_print(repo, form) if commit else None
+        output = proposed or sync_with_progress(repo, names, wait)
     click.echo(json.dumps(output.document) if form == "json" else output.text)
     sys.exit(output.exit_code)

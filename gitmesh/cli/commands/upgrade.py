@@ -16,6 +16,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm
+from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.report.safe import safe
 
 _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-approval": 75, "timed-out": 75}
@@ -25,6 +26,7 @@ _EXIT_CODES = {"incomplete": 1, "unhealthy": 1, "awaits-merge": 75, "awaits-appr
 @click.argument("names", nargs=-1, metavar="[NODE]...", shell_complete=completers.nodes)
 @click.option("--dry-run", is_flag=True, help="Only inspect the nodes and print the plan.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@implied_sync_option
 @wait_option("each deployment", minimum=1)
 @repo_option
 @format_option

@@ -1,16 +1,23 @@
-"""Advice about committing, which does not apply with `--pr`."""
+"""Advice about committing, which does not apply with `--sync` or `--pr`."""
 
 import click
 
 PROPOSING = "gitmesh.proposing"
+SYNCING = "gitmesh.syncing"
 
 
 def is_proposing() -> bool:
+    """Return whether the edit will be pushed, because of either --sync or --pr."""
     context = click.get_current_context(silent=True)
     return context is not None and PROPOSING in context.meta
 
 
+def is_syncing() -> bool:
+    context = click.get_current_context(silent=True)
+    return context is not None and bool(context.meta.get(SYNCING))
+
+
 def print_commit_hint(text: str) -> None:
-    """Print advice about uncommitted files, unless --pr is about to commit them."""
+    """Print advice about uncommitted files, unless --sync or --pr is about to commit them."""
     if not is_proposing():
         click.echo(text)

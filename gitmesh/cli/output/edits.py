@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import click
 
 from gitmesh.app.workspace.save_edits import MeshEdit, next_step, save_edit
-from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
+from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
@@ -30,7 +30,7 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
         return
     for note in saved.notes:
         click.echo(f"  {note}")
-    if saved.refusals:
+    if saved.refusals and not is_syncing():  # --sync reports the refusals of its commit
         click.echo("\nstill to fix:\n")
         click.echo(refusals_text(saved.refusals, saved.after.files))
     print_commit_hint(next_step(saved.after, saved.actions))

@@ -18,7 +18,6 @@ from gitmesh.app.keys.next_root import (
     signing_warnings,
     voided_signers,
 )
-from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.cli.output.edits import print_staged
 from gitmesh.report.wording import day_of
 from gitmesh.trust.document_bytes import payload_of
@@ -99,10 +98,9 @@ def _print_written(update: RootWritten, unconfirmed: bool) -> None:
     click.echo(f"wrote {' and '.join(update.files)}")
     if update.pending.lacks:
         print_missing_signatures(update.pending, update.chain.people)
-        click.echo("next: commit the trust root, then have each signer run: gitmesh trust sign --key FILE")
+        click.echo("once it is on main, have each signer run: gitmesh trust sign --key FILE --sync")
     else:
         click.echo("the trust root has enough signatures")
-        print_commit_hint("next: commit and deploy it")
     _print_next_steps(update)
     if update.staged:
         print_staged("text")

@@ -376,7 +376,7 @@ def test_merge_conflict_blocks_reimport_until_fixed(mesh: Path, forge: Path, nam
 
 
 def test_new_files_and_removals_are_reported(mesh: Path, forge: Path) -> None:
-    assert "next: git add -A" in import_compose(mesh, forge).output
+    assert "gitmesh check" in import_compose(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE.replace('    volumes: ["data:/data"]\n', ""))
     output = import_compose(mesh, forge).output
     assert "requires.data: the Compose files no longer contain" in output and "start empty" not in output

@@ -85,12 +85,14 @@ def test_fixes_for_module_copy_keep_their_commands(world):
 
 
 def test_suggested_git_add_skips_unrelated_files(world):
+    git(world.mesh, "switch", "-qc", "topic")
     (world.mesh / "key.txt").write_text("tulip4242")
     moved = gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
-    assert "next: git add -u && git add assignments/sparta/wiki.yaml, " in moved
+    assert "git add -u && git add assignments/sparta/wiki.yaml && " in moved
 
 
 def test_suggested_git_add_includes_unpinned_import(world, monkeypatch):
+    git(world.mesh, "switch", "-qc", "topic")
     monkeypatch.setattr("gitmesh.app.compose_import.drafting.inspect_images", lambda *_: ({}, {}))
     (world.mesh / "key.txt").write_text("tulip4242")
     (world.folder / "wiki/a.conf").write_text("a = 1\n")
@@ -98,7 +100,7 @@ def test_suggested_git_add_includes_unpinned_import(world, monkeypatch):
         "services: {a: {image: c/d, volumes: ['./a.conf:/a.conf']}}"
     )
     done = gitmesh("import", "compose", world.folder / "wiki", "--name", "two", "--repo", world.mesh).output
-    assert "git add modules/two/a.conf modules/two/imported.yaml modules/two/module.yaml, " in done
+    assert "git add modules/two/a.conf modules/two/imported.yaml modules/two/module.yaml && " in done
 
 
 def test_warns_when_adopting_deployed_import_on_other_node(world):

@@ -110,7 +110,7 @@ def test_peers_are_added_replaced_and_removed(mesh: MeshSetup) -> None:
     assert "share one /22" in node(mesh, "add", "zakros", "--address", "10.7.0.11", code=3)
     assert file_contents(mesh.mesh) == before
 
-    assert "next: git add nodes/athens.yaml" in node(mesh, "add", "athens", "--on", "athens@198.51.100.4")
+    assert "gitmesh sync --commit" in node(mesh, "add", "athens", "--on", "athens@198.51.100.4")
     assert "public: 198.51.100.4\n" in (mesh.mesh / "nodes/athens.yaml").read_text()
     assert "10.213.4.2 at 198.51.100.4:51830" in gitmesh("plan", "--repo", mesh.mesh).output
     first = deploy_wireguard_config(mesh)

@@ -1,0 +1,179 @@
+"""What `--sync` and `sync --commit` publish to a bare origin. commands/test_sync.py covers the wait."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.cli.main import cli
+from gitmesh.cli.output.sync import SyncOutput
+from tests.cli.small_mesh import FILES, commit, git, write_mesh
+ import write_script
+
+pytestmark = pytest.mark.integration
+
+SET = "set gitea@athens workers 4"
+GITEA = "assignments/athens/gitea.yaml"
+CREATES_A_MESH = {"start", "init", "demo", "genesis", "enrol", "recover"}
+EDITS_NO_MESH_FILE = {
+    *("status", "list", "overview", "logs", "show", "explain", "graph", "what-if", "check", "plan", "audit"),
+    *("approve", "sync", "deploy", "exec", "restart", "doctor", "pull", "boot", "leave", "schema", "help"),
+    *("completion", "forge comment", "image outdated", "backup list", "backup run", "catalogue lint"),
+    *("vault keys", "vault recover", "vault status", "trust key", "trust show", "node list"),
+}
+
+
+@pytest.fixture
+def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the current directory: a clone of ../origin, to which ../teammate can push too."""
+    commit(write_mesh(tmp_path / "teammate"))
+    git(tmp_path, "clone", "-q", "--bare", "teammate", "origin")
+    git(tmp_path, "clone", "-q", "origin", "clone")
+    monkeypatch.chdir(tmp_path / "clone")
+    monkeypatch.setattr("gitmesh.cli.output.sync.sync_with_progress", lambda *_: SyncOutput("", {}, 0))
+    return tmp_path / "clone"
+
+
+def run(command: str, code: int = 0) -> Any:
+    done = CliRunner().invoke(cli, f"{command} --format=json", catch_exceptions=False)
+    assert done.exit_code == code, done.output
+    return json.loads(done.stdout)
+
+
+def pushed(clone: Path) -> list[str]:
+    """Return the subject and paths of origin's last commit, unless that is still the first one."""
+    listing = ("log", "-1", "--min-parents=1", "--format=%s", "--name-only", "--no-renames", "main")
+    return list(filter(None, git(clone.with_name("origin"), *listing).splitlines()))
+
+
+def overtake_next_push(clone: Path, path: str, text: str) -> None:
+    teammate = clone.with_name("teammate")
+    (teammate / path).write_text(text)
+    commit(teammate)
+    write_script(clone / ".git/hooks/post-commit", f'rm "$0"; git -C {teammate} push -q ../origin main')
+
+
+def commands_without_sync(command: click.Command, *path: str) -> Iterator[str]:
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            if child := command.get_command(context, name):
+                yield from commands_without_sync(child, *path, name)
+    elif not any("--sync" in each.opts for each in command.params):
+        yield " ".join(path)
+
+
+def test_every_editing_command_accepts_sync() -> None:
+    assert set(commands_without_sync(cli)) - CREATES_A_MESH - EDITS_NO_MESH_FILE == set()
+
+
+def test_other_work_is_neither_checked_nor_pushed(clone: Path) -> None:
+    (clone / "notes.txt").touch()
+    git(clone, "add", "notes.txt")
+    (clone / "assignments/delphi/unknown.yaml").write_text("{}\n")
+    (clone / "assignments/delphi/caddy.yaml").unlink()
+    before = git(clone, "status", "-sb")
+    for _ in range(2):
+        assert "sync" in run(f"{SET} --sync")
+        assert pushed(clone) == ["Set gitea@athens workers", GITEA]
+        assert git(clone, "status", "-sb") == before
+
+
+def test_an_edit_that_needs_uncommitted_work_is_refused_and_undone(clone: Path) -> None:
+    (clone / "nodes/corinth.yaml").write_text("address: 10.7.0.14\n")
+    assert run("move gitea@athens corinth --sync", 3)["refusals"]
+    assert git(clone, "status", "-sb") == "## main...origin/main\n?? nodes/corinth.yaml"
+    assert not pushed(clone)
+
+
+def test_other_commits_and_branches_are_not_pushed(clone: Path) -> None:
+    git(clone, "commit", "-q", "--allow-empty", "-m", "Mine")
+    run(f"{SET} --sync", 1)
+    git(clone, "switch", "-qc", "topic")
+    assert run(f"{SET} --sync", 1)["error"]["command"] == "git switch main"
+    assert not pushed(clone) and not git(clone, "status", "-s")
+
+
+@pytest.mark.parametrize("command", [SET, "move gitea@athens delphi", "unassign gitea athens"])
+def test_a_command_can_be_repeated_with_sync(clone: Path, command: str) -> None:
+    run(command)
+    edited = git(clone, "status", "-s")
+    clone.with_name("origin").rename(clone.with_name("offline"))
+    run(f"{command} --sync", 1)
+    assert git(clone, "status", "-s") == edited
+    clone.with_name("offline").rename(clone.with_name("origin"))
+    run(f"{command} --sync")
+    assert GITEA in pushed(clone) and not git(clone, "status", "-s")
+
+
+def test_a_file_with_other_changes_needs_sync_commit(clone: Path) -> None:
+    run(SET)
+    (clone / GITEA).write_text((clone / GITEA).read_text() + "# mine\n")
+    (clone / "modules/gitea/secrets.env").touch()
+    fix = run(f"{SET} --sync", 1)["error"]["command"]
+    run("set gitea@athens workers 5 --sync", 1)
+    assert not pushed(clone)
+    run(fix.removeprefix("gitmesh "))
+    assert pushed(clone) == [f"Update {GITEA}", GITEA]
+
+
+def test_sync_commit_keeps_refused_work(clone: Path) -> None:
+    (clone / GITEA).write_text("nonsense: 1\n")
+    run("sync --commit", 3)
+    assert git(clone, "status", "-sb") == f"## main...origin/main\n M {GITEA}"
+
+
+@pytest.mark.parametrize(("path", "code"), [("notes.txt", 0), ("assignments/delphi/unknown.yaml", 3)])
+def test_an_overtaken_push_is_checked_again(clone: Path, path: str, code: int) -> None:
+    overtake_next_push(clone, path, "{}\n")
+    run(f"{SET} --sync", code)
+    assert (GITEA in pushed(clone)) == (code == 0)
+    assert git(clone, "status", "-sb") == "## main...origin/main"
+
+
+def test_repeating_keeps_a_teammates_change_to_the_same_file(clone: Path) -> None:
+    overtake_next_push(clone, GITEA, f"# theirs\n{FILES[GITEA]}")
+    run(f"{SET} --sync", 1)
+    run(f"{SET} --sync")
+    merged = git(clone, "show", f"origin/main:{GITEA}")
+    assert "# theirs" in merged and "workers" in merged
+
+
+@pytest.mark.parametrize("hook", ["origin/hooks/update", "clone/.git/hooks/pre-commit"])
+def test_repeating_continues_after_a_rejection(clone: Path, hook: str) -> None:
+    write_script(clone.parent / hook, 'rm "$0"; echo not today; exit 1')
+    assert "not today" in run("move gitea@athens delphi --sync", 1)["error"]["message"]
+    run("move gitea@athens delphi --sync")
+    assert GITEA in pushed(clone)
+
+
+def test_repeating_continues_after_ctrl_c(clone: Path) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("gitmesh.app.workspace.publish.push_main", Mock(side_effect=KeyboardInterrupt))
+        assert CliRunner().invoke(cli, f"{SET} --sync").exit_code
+    run(f"{SET} --sync")
+    assert GITEA in pushed(clone)
+
+
+def test_the_title_has_no_value(clone: Path) -> None:
+    run("set gitea@athens title=tulip workers=4 --sync")
+    assert pushed(clone)[0] == "Set gitea@athens title"
+
+
+def test_the_hint_only_commits_before_genesis(clone: Path) -> None:
+    git(clone, "config", "user.name", "Operator")
+    git(clone, "config", "user.email", "operator@example.org")
+    hint = CliRunner().invoke(cli, "move gitea@athens delphi").stdout.partition("next: ")[2]
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    subprocess.run(["sh", "-c", hint], env={**os.environ, "PATH": path}, check=True)
+    assert git(clone, "status", "-sb") == "## main...origin/main [ahead 1]"
