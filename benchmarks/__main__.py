@@ -9,11 +9,12 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
-from benchmarks.hub_mesh import ASSIGNMENTS, restart_isolated
+from benchmarks.hub_mesh import restart_isolated
 from benchmarks.measure import PROJECT, BenchmarkError, Figure, checkout, show
-from benchmarks.operations import CHECK, NOW, OPERATIONS
+from benchmarks.operations import NOW, OPERATIONS, STARTUP_NODES, check
 from benchmarks.peers import PEERS
 
 
@@ -56,17 +57,15 @@ def run_benchmarks(folder: Path, options: argparse.Namespace) -> None:
     projects[NOW] = PROJECT
     for project in projects.values():
         subprocess.run([sys.executable, "-m", "compileall", "-q", project / "gitmesh"], check=True)
-    for nodes in options.nodes:
-        print(f"\n{f'{nodes} nodes':<42}{'median':>9}  (min to max)       CPU time    memory", flush=True)
-        for group in options.only:
+    operations = dict(OPERATIONS)
+    operations["check"] = partial(check, peers=options.peers)
+    for group in options.only:
+        for nodes in [STARTUP_NODES] if group == "startup" else options.nodes:
+            print(f"\n{f'{nodes} nodes':<42}{'median':>9}  (min to max)       CPU time    memory", flush=True)
             work = folder / group
             work.mkdir()
-            for label, figures in OPERATIONS[group](projects, nodes, work, options.runs):
-                peers = {}
-                for name in options.peers if label == CHECK else ():
-                    (work / name).mkdir()
-                    peers[name] = PEERS[name](nodes, ASSIGNMENTS, work / name, options.runs)
-                print_row(label, {**figures, **peers})
+            for label, figures in operations[group](projects, nodes, work, options.runs):
+                print_row(label, figures)
             shutil.rmtree(work)
 
 

@@ -6,12 +6,12 @@ import base64
 import itertools
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from benchmarks.hub_mesh import HUB, HubMesh, replace_in
+from benchmarks.hub_mesh import ASSIGNMENTS, HUB, HubMesh, replace_in
 from benchmarks.measure import (
     BenchmarkError,
     Figure,
@@ -20,6 +20,7 @@ from benchmarks.measure import (
     measure_alternating,
     measure_once,
 )
+from benchmarks.peers import PEERS
 from benchmarks.synthetic import PAGES
 
 Projects = Mapping[str, Path]
@@ -27,11 +28,28 @@ Projects = Mapping[str, Path]
 Row = tuple[str, Mapping[str, Figure | str]]
 """An operation, and each version's figure or the reason why it failed."""
 NOW = "now"
-CHECK = "check, cold"
+STARTUP_NODES = 3
 _GITMESH = (sys.executable, "-m", "gitmesh")
 
 
-def check(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
+def startup(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
+    """Measure the commands that spend most of their time on imports, after every node has reported."""
+    meshes = _deployed_meshes(projects, nodes, folder)
+    for mesh in meshes.values():
+        mesh.pull(HUB)
+        mesh.simulate_others()
+    for command in ("--help", "status", "list"):
+        subjects = {name: partial(_measure, mesh, command) for name, mesh in meshes.items()}
+        try:
+            yield command, measure_alternating(subjects, lambda each: each(), runs)
+        except BenchmarkError as error:  # 0.2.0 has no `list`
+            figures = measure_alternating({NOW: subjects.pop(NOW)}, lambda each: each(), runs)
+            yield command, {**dict.fromkeys(subjects, str(error)), **figures}
+
+
+def check(
+    projects: Projects, nodes: int, folder: Path, runs: int, peers: Sequence[str] = ()
+) -> Iterator[Row]:
     """Measure `check` with an empty and a filled cache. All versions read the oldest one's mesh."""
     mesh, oldest = folder / "mesh", next(iter(projects.values()))
     generate = [sys.executable, "-m", "benchmarks.synthetic", str(mesh), "--nodes", str(nodes)]
@@ -43,8 +61,13 @@ def check(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[R
             shutil.rmtree(cache, ignore_errors=True)
         return measure_once([*_GITMESH, "check"], mesh, environment_of(project, cache))
 
-    for label, cold in ((CHECK, True), ("check, cached", False)):
-        yield label, measure_alternating(projects, partial(run, cold=cold), runs)
+    subjects = {name: partial(run, project, cold=True) for name, project in projects.items()}
+    for name in peers:
+        work = folder / name
+        work.mkdir()
+        subjects[name] = partial(measure_once, PEERS[name](nodes, ASSIGNMENTS, work), work)
+    yield "check, cold", measure_alternating(subjects, lambda each: each(), runs)
+    yield "check, cached", measure_alternating(projects, partial(run, cold=False), runs)
 
 
 def deploy(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterator[Row]:
@@ -105,7 +128,7 @@ def overview(projects: Projects, nodes: int, folder: Path, runs: int) -> Iterato
 
 
 OPERATIONS: dict[str, Callable[[Projects, int, Path, int], Iterator[Row]]] = {
-    each.__name__: each for each in (check, deploy, hub, servers, overview)
+    each.__name__: each for each in (startup, check, deploy, hub, servers, overview)
 }
 
 

@@ -1,6 +1,6 @@
-"""Measure other tools on comparable work: N nodes, each with its own variables and one output.
+"""Prepare comparable work for other tools: N nodes, each with its own variables and one output.
 
-Each tool gets the smallest equivalent task, and startup is included.
+Each tool gets the smallest equivalent task, and each function returns the command to measure.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks.measure import Figure, measure, measure_once
+from benchmarks.measure import measure_once
 
 
-def ansible(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
-    """Measure one Ansible task that reads every host's variables."""
+def ansible(nodes: int, assignments: int, folder: Path) -> list[str]:
+    """Prepare one Ansible task that reads every host's variables."""
     variables = folder / "host_vars"
     variables.mkdir()
     for node in range(nodes):
@@ -21,11 +21,11 @@ def ansible(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
         (variables / f"n{node}.yml").write_text("\n".join(lines) + "\n")
     (folder / "hosts.ini").write_text("".join(f"n{node} ansible_connection=local\n" for node in range(nodes)))
     task = ["-m", "ansible.builtin.debug", "-a", "msg={{ app0.name }}"]
-    return measure(["ansible", "-i", "hosts.ini", "all", "-f", "20", *task], folder, runs)
+    return ["ansible", "-i", "hosts.ini", "all", "-f", "20", *task]
 
 
-def kapitan(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
-    """Measure Kapitan compiling one Jinja file of application names per node."""
+def kapitan(nodes: int, assignments: int, folder: Path) -> list[str]:
+    """Prepare Kapitan to compile one Jinja file of application names per node."""
     for place in ("inventory/classes", "inventory/targets", "templates"):
         (folder / place).mkdir(parents=True)
     (folder / "inventory/classes/node.yml").write_text(
@@ -43,19 +43,19 @@ def kapitan(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
             f"classes: [node]\nparameters:\n  kapitan: {{vars: {{target: n{node}}}}}\n"
             f"  apps:\n{apps or '    {}'}"
         )
-    return measure(["kapitan", "compile", "--parallelism", "2"], folder, runs)
+    return ["kapitan", "compile", "--parallelism", "2"]
 
 
-def tofu(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
-    """Measure OpenTofu planning one new `terraform_data` resource per node."""
+def tofu(nodes: int, assignments: int, folder: Path) -> list[str]:
+    """Prepare OpenTofu to plan one new `terraform_data` resource per node."""
     for node in range(nodes):
         apps = {f"app{each}": {"name": f"app{each}.n{node}.example.org"} for each in range(assignments)}
         resource = f'resource "terraform_data" "n{node}" {{\n  input = {json.dumps(apps)}\n}}\n'
         (folder / f"n{node}.tf").write_text(resource)
     measure_once(["tofu", "init"], folder)
-    return measure(["tofu", "plan", "-lock=false"], folder, runs)
+    return ["tofu", "plan", "-lock=false"]
 
 
-PEERS: dict[str, Callable[[int, int, Path, int], Figure]] = {
+PEERS: dict[str, Callable[[int, int, Path], list[str]]] = {
     each.__name__: each for each in (ansible, kapitan, tofu)
 }
