@@ -61,6 +61,8 @@ COMMANDS = {
     "Operate services and data": {
         "exec": "gitmesh.cli.commands.exec:exec_",
         "restart": "gitmesh.cli.commands.restart:restart",
+        "stop": "gitmesh.cli.commands.stop:stop",
+        "resume": "gitmesh.cli.commands.stop:resume",
         "move": "gitmesh.cli.commands.move:move",
         "backup": "gitmesh.cli.commands.backup:backup",
         "restore": "gitmesh.cli.commands.restore:restore",

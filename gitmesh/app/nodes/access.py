@@ -274,3 +274,9 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
         raise UsageError(f"{name} does not run on this machine, which is {node}")
     elsewhere = f"gitmesh … {module_of(name)}@NODE  # if it runs on another node than {node}"
     return declaration, select_id(name, declaration.assignments, "local service", fix=elsewhere)
+
+
+def require_running(declaration: Declaration, id_: str) -> None:
+    """Raise `CommandError` if the assignment is declared as stopped."""
+    if declaration.assignments[id_].stopped:
+        raise CommandError(f"{id_} is stopped", f"gitmesh resume {id_} --sync")

@@ -138,6 +138,7 @@ def _read_login(root: Path, adapter: str, port: int, consumer: ConsumerSpec) -> 
 @contextmanager
 def _running(declaration: Declaration, id_: str, container: str) -> Iterator[str]:
     """Provide the container's name in podman, and convert `NotRunningError` into `CommandError`."""
+    access.require_running(declaration, id_)
     try:
         yield MeshOwner(declaration.mesh, declaration.name).unit(id_, container)
     except NotRunningError as error:

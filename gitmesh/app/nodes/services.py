@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes.access import local_assignment, node_errors
+from gitmesh.app.nodes.access import local_assignment, node_errors, require_running
 from gitmesh.app.signals import handling_signals
 from gitmesh.report.safe import safe
 
@@ -80,6 +80,7 @@ def restart_service(
 
     with node_errors("restart"):
         declaration, id_ = local_assignment(root, name)
+        require_running(declaration, id_)
         names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
         on_start(id_)
         found = restart_here(
