@@ -2,7 +2,7 @@
 
 A line such as `# on athens` selects the machine for the following commands. Each machine has a home folder,
 and each node a root folder. `sudo` grants no privileges, and `gitmesh` gets `--root` if the command supports
-it.
+it. `--sync` and `sync --commit` push but do not wait, because the test runs the controller and the nodes.
 """
 
 from __future__ import annotations
@@ -38,7 +38,11 @@ GITMESH = """\
 case $1 in genesis|enrol|pull|deploy|vault|restore)
     [ -n "$TEST_ROOT" ] && set -- "$@" --root "$TEST_ROOT"
 esac
-exec "{python}" -c 'from gitmesh.cli.main import main; main()' "$@"
+case " $* " in *" --sync "*|" sync --commit "*)
+    skip_wait='from gitmesh.cli.output import sync
+sync.sync_with_progress = lambda *_: sync.SyncOutput("", dict(), 0);'
+esac
+exec "{python}" -c "${{skip_wait}}from gitmesh.cli.main import main; main()" "$@"
 """
 
 

@@ -17,8 +17,8 @@ from click.testing import CliRunner
 
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
+from tests.cli.commands.test_add import write_script
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
- import write_script
 
 pytestmark = pytest.mark.integration
 

@@ -16,9 +16,9 @@ from gitmesh.app.workspace.mesh_forge import self_hosting_warning
 from gitmesh.cli.main import cli
 from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import open_forge
+from tests.cli.commands.test_add import write_script
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.forge.mock_forges import TOKEN, MockForge, running_mock
- import write_script
 from tests.template import TEMPLATE
 
 SET = "set gitea@athens workers 4"

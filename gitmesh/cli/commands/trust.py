@@ -11,7 +11,7 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.first_keys import ensure_signing_key
-from gitmesh.app.keys.next_root import RootEdit, change_root, load_root_chain, sign_pending_root
+from gitmesh.app.keys.next_root import RootEdit, RootWritten, change_root, load_root_chain, sign_pending_root
 from gitmesh.app.keys.operator_edits import add_operator, plan_join, remove_operator
 from gitmesh.app.keys.role_edits import (
     approve_by_merge,
@@ -24,9 +24,11 @@ from gitmesh.app.keys.role_edits import (
     require_release,
 )
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.save_edits import next_step
 from gitmesh.app.workspace.trust_roots import root_warnings
 from gitmesh.cli import completers
 from gitmesh.cli.options import Command, format_option, repo_option
+from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.trust_root import (
     print_missing_signatures,
@@ -65,6 +67,8 @@ def _sign_and_print(
     update = sign_pending_root(checkout, signing) if edit is None else change_root(checkout, edit, signing)
     unconfirmed = form == "text" and bool(keys) and not yes and not sys.stdin.isatty()
     print_root_update(update, form, unconfirmed=unconfirmed)
+    if form == "text" and isinstance(update, RootWritten):
+        print_commit_hint(next_step(checkout, [(path, "added") for path in update.files]))
 
 
 @click.group(
