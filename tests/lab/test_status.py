@@ -88,6 +88,9 @@ def test_reveal_show_logs_and_restart_work_remotely(house: LabMesh) -> None:
     assert house.sh("gitmesh restart postgres").endswith("restarted postgres@sparta: postgres\n")
     here = house.lab["sparta"].run("gitmesh", "logs", "postgres", "--since", "1h").said
     assert here.count("ready to accept connections") == before + 1 > 1
+    for since in ("", "--since 1h"):
+        newest = house.sh(f"gitmesh logs postgres --tail 2 --format json {since}")
+        assert newest.count('"__CURSOR"') == 2
     wait_for_causes(house, {})
     assert "drift" not in house.sh("gitmesh status")
 

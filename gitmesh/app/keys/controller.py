@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.approvals import invalid_deploy_error
 from gitmesh.app.log import announce_lock_wait, warn
+from gitmesh.app.workspace.checkout import find_enclosing_mesh
 from gitmesh.app.workspace.origin import operator_access
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
@@ -18,6 +19,7 @@ from gitmesh.deploy.standby import ROLE_VARIABLE, STANDBY, LeftToCiError
 from gitmesh.host.node.installation import (
     CONTROLLER_CACHE,
     CONTROLLER_KEY,
+    NODE_FILE,
     NotEnrolledError,
     read_installation,
 )
@@ -52,6 +54,12 @@ def load_controller(
             url, access = node.origin, replace(node.controller_access(), credentials=access.credentials)
         signing = read_key(key, SigningKey)
     except NotEnrolledError as error:
+        if not key.exists() and not (root / NODE_FILE).exists() and find_enclosing_mesh():
+            raise CommandError(
+                "`deploy` runs on the controller, or with its --origin and --key\n"
+                "to deploy from this clone, push your commits (or merge their pull request) and wait:",
+                "git push && gitmesh sync",
+            ) from None
         raise CommandError(
             f"no --origin was given, and {error}", "gitmesh deploy --origin URL --key FILE"
         ) from None

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
-from gitmesh.app.names import select_id
+from gitmesh.app.names import matching_ids, select_id
 from gitmesh.core.model.ids import module_of, node_of
 
 if TYPE_CHECKING:
@@ -70,6 +70,18 @@ class Target(Struct, frozen=True):
         elif "@" in name and (repo or in_a_clone()):
             _reject_misspelt_node(node_of(name), repo)
         return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
+
+
+def names_service(name: str, root: Path, repo: Path | None) -> bool:
+    """Return whether `name`, which may be a node or a service, is a service. A node takes precedence."""
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    if "@" in name:
+        return True
+    if repo is None and not in_a_clone():
+        return this_node(root) not in ("", name)
+    mesh = open_mesh(repo, quiet=True).mesh
+    return name not in mesh.nodes and bool(matching_ids(name, mesh.assignments))
 
 
 def _reject_misspelt_node(node: str, repo: Path | None) -> None:

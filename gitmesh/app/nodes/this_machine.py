@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.nodes.access import in_a_clone
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
@@ -74,7 +75,7 @@ def pull_once(
     """
     from gitmesh.fsops import exclusive_lock
     from gitmesh.host.node.home import HOME, BusyError, DamagedStateError
-    from gitmesh.host.node.installation import NotEnrolledError, read_installation
+    from gitmesh.host.node.installation import NODE_FILE, NotEnrolledError, read_installation
     from gitmesh.host.node.programs import ContainerError
     from gitmesh.host.pull.pipeline import pull as pull_node
     from gitmesh.host.runtimes.takeover import UnknownContainerError
@@ -96,6 +97,12 @@ def pull_once(
             with exclusive_lock(root / HOME, announce_lock_wait):
                 pass
     except NotEnrolledError as error:
+        if in_a_clone() and not (root / NODE_FILE).exists():
+            raise CommandError(
+                "`pull` runs on a node, and this machine is not enrolled\n"
+                "for newer images, run `gitmesh image update`; to make the nodes pull now:",
+                "gitmesh sync",
+            ) from None
         raise CommandError(str(error), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
     except InvalidKeyError as error:
         raise CommandError(error.message, error.fix) from None

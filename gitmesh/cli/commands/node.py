@@ -11,7 +11,7 @@ import click
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
 from gitmesh.app.keys.node_token import NodeFile, check_node_name, issue_token
-from gitmesh.app.nodes.access import Target
+from gitmesh.app.nodes.access import Target, names_service
 from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.lifecycle import (
     REVOKE_COMMAND,
@@ -297,12 +297,12 @@ def pause(
     If NAME is a node, writes the pause to the mesh repository. Without NAME, pauses this machine immediately,
     regardless of the repository.
 
-    If NAME is an assignment, such as gitea@athens, pauses only that service, immediately. From another
+    If NAME is a service, such as gitea, pauses only that service, immediately. From another
     machine, connects to the node with your SSH login.
 
     The pause ends at --until, or when you run `gitmesh node resume`.
     """
-    if name is not None and "@" in name:
+    if name is not None and names_service(name, root, repo):
         ends = parse_pause_end(until)
         forward_if_remote(
             Target.of(name, on, root, repo, None), "node pause", f"--reason={reason}", f"--until={until}"
@@ -331,10 +331,10 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
     If NAME is a node, removes its pause from the mesh repository. Without NAME, ends a pause that was set
     locally on this machine.
 
-    If NAME is an assignment, such as gitea@athens, resumes that service, even if it was stopped with
+    If NAME is a service, such as gitea, resumes that service, even if it was stopped with
     systemctl.
     """
-    if name is not None and "@" in name:
+    if name is not None and names_service(name, root, repo):
         forward_if_remote(Target.of(name, on, root, repo, None), "node resume")
         id_ = resume_service(root, name)
         click.echo(f"{id_} resumes at the next pull")

@@ -13,6 +13,7 @@ from gitmesh.core.model.controller_job import is_controller, is_deploy
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.reference import with_placeholders
 from gitmesh.core.model.refusal import At, Code, Fix, Flaw
+from gitmesh.core.model.wording import split_command_hint
 
 _SHELL = re.compile(r"(?:\S*/)?(?:a|ba|da|k|z)?sh")
 _SHELL_COMMAND_FLAG = re.compile(r"-[a-z]*c[a-z]*")
@@ -24,6 +25,7 @@ def command_flaws(module: Module) -> Iterator[Flaw]:
     yield from _unsandboxed_deploy_flaws(module)
     for container in module.runs:
         yield from _ignored_argument_flaws(module, container)
+        yield from _unsplit_command_flaws(module, container)
         for part in container_parts(container):
             for path, content in part.of.files.items():
                 yield from _crlf_flaws(module, content.source, with_placeholders(path))
@@ -71,6 +73,22 @@ def _ignored_argument_flaws(module: Module, container: Container) -> Iterator[Fl
         "pass the whole script as one argument: `entrypoint: [sh, -c]` and `command: ['SCRIPT']`",
     )
     yield Flaw(refusal, empty)
+
+
+def _unsplit_command_flaws(module: Module, container: Container) -> Iterator[Flaw]:
+    """Yield a warning for a space in the program's name. An image's own entrypoint may accept that."""
+    words = _command_line(container)
+    if not words or " " not in words[0] or words[0].startswith("-"):
+        return
+    key = "entrypoint" if container.entrypoint else "command"
+    refusal = module_refusal(
+        module,
+        Code.COMMAND_IGNORED,
+        f"the program name of `{container.name}` contains a space, but list items are never split",
+        container.place(key),
+        split_command_hint(key, " ".join(map(with_placeholders, container.entrypoint or container.command))),
+    )
+    yield Flaw(refusal, False)
 
 
 def _crlf_flaws(module: Module, source: str, path: str) -> Iterator[Flaw]:

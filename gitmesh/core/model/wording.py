@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 
 
@@ -10,6 +11,14 @@ def closest_match(name: str, known: Iterable[str], cutoff: float = 0.6) -> str |
     from difflib import get_close_matches  # imported late to save milliseconds on valid meshes
 
     return next(iter(get_close_matches(name, list(known), 1, cutoff)), None)
+
+
+def split_command_hint(key: str, line: str) -> str:
+    """Return how to write the command `line` as a list. Only plain words are repeated, to protect secrets."""
+    words = line.split()
+    if all(re.fullmatch(r"-{0,2}[a-z/][a-z./_-]*", word) for word in words):
+        return f"write one list item per argument: `{key}: [{', '.join(words)}]`"
+    return f"write `{key}: [PROGRAM, ARGUMENT, …]`, or `{key}: [sh, -c, 'SCRIPT']` if it needs a shell"
 
 
 def first_and_more(names: Sequence[str], most: int = 3) -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.wording import split_command_hint
 
 COMPOSE: Mapping[str, str] = {
     "build": "build the image elsewhere, then set `image: registry/name:tag@sha256:…`",
@@ -18,7 +20,6 @@ COMPOSE: Mapping[str, str] = {
     "links": "remove the key: the containers of a module reach each other by name",
     "network_mode": "write `network: host`, and grant it in the assignment",
     "networks": "remove the key: the containers of a module share a network",
-    "ports": "add `http: {host: port, listens: 8080}` under `requires`, and set `publish: [http]`",
     "restart": "remove the key: a container that exits is restarted automatically",
     "secrets": "add `key: {module: secret}` to `requires`, and read it as a file: `{file: '${key:value}'}`",
     "services": "write `containers`, and `module: NAME` above it",
@@ -33,13 +34,38 @@ COMPOSE: Mapping[str, str] = {
 """Hints by Compose key."""
 
 
-def compose_key_hint(keys: Sequence[str | int]) -> str | None:
+def compose_key_hint(file: str, keys: Sequence[str | int], value: Json) -> str | None:
     """Return a hint if the unknown key at `keys` is a Compose key, otherwise None."""
     word = keys[-1]
     if keys == ("secrets",):
         return "remove the key, and list each secret under `requires` as `key: {module: secret}`"
     inside = len(keys) == 3 and keys[0] in ("containers", "jobs")
+    if inside and word == "ports":
+        return _ports_hint(value)
+    if keys in (("env",), ("environment",)) and file.startswith(("assignments/", "spreads/")):
+        return f"write each environment variable as a value: `values: {{env.{_first_variable(value)}: …}}`"
     return COMPOSE.get(str(word)) if inside or keys == ("services",) else None
+
+
+def _ports_hint(ports: Json) -> str:
+    """Return the equivalent of the first Compose port mapping, such as `8080:80` or `53:53/udp`."""
+    first = ports[0] if isinstance(ports, list) and ports else ports
+    if isinstance(first, Mapping):
+        first = f"{first.get('target')}/{first.get('protocol')}"
+    target, _, protocol = str(first).rpartition(":")[2].partition("/")
+    port = target if re.fullmatch("[0-9]{1,5}", target) else "PORT"
+    options = f"listens: {port}, protocol: udp" if protocol == "udp" else f"listens: {port}"
+    publish = f"add `main: {{host: port, {options}}}` under `requires`, and set `publish: [main]`"
+    return (
+        publish if protocol == "udp" else f"for a web application, write `http: {port}`; otherwise {publish}"
+    )
+
+
+def _first_variable(variables: Json) -> str:
+    """Return the first name in a Compose `environment`, without its value, which may be a secret."""
+    first = next(iter(variables), "") if isinstance(variables, Mapping | list) else ""
+    name = str(first).partition("=")[0]
+    return name if name.isidentifier() else "NAME"
 
 
 def compose_value_hint(keys: Sequence[str | int], value: Json) -> str | None:
@@ -50,6 +76,10 @@ def compose_value_hint(keys: Sequence[str | int], value: Json) -> str | None:
         case ("containers" | "jobs", _, "env") if isinstance(value, list):
             return "write each environment variable as `NAME: value`, without a dash"
         case ("containers", _, "publish", _):
-            return "name a port requirement, such as `http: {host: port, listens: 8080}`"
+            return f"name a port requirement: {_ports_hint(value)}"
+        case ("containers" | "jobs", _, *_, "command" | "entrypoint" | "host") if (
+            isinstance(value, str) and " " in value
+        ):
+            return split_command_hint(str(keys[-1]), value)
         case _:
             return None

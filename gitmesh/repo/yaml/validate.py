@@ -149,7 +149,8 @@ def _violation_refusals(file: str, error: Violation) -> Iterator[Refusal]:
         case "additionalProperties" if error.validator_value is False:
             properties = list(error.schema.get("properties", ()))
             for key in unknown_keys(error):
-                yield _unknown_key_refusal(file, (*keys, key), intended_key(key, error), properties)
+                close = intended_key(key, error)
+                yield _unknown_key_refusal(file, (*keys, key), close, properties, error.instance[key])
         case _ if _is_key_name_error(error):
             why = message or "does not match the expected format"
             yield _schema_refusal(file, (*keys, str(error.instance)), f"invalid key: {why}")
@@ -188,10 +189,10 @@ def _schema_refusal(
 
 
 def _unknown_key_refusal(
-    file: str, keys: tuple[str | int, ...], close: str | None, known: Sequence[str]
+    file: str, keys: tuple[str | int, ...], close: str | None, known: Sequence[str], value: Json = None
 ) -> Refusal:
     """Return an unknown-key refusal. Repeats of the key within the file share one root cause."""
-    message, answer = "unknown key", compose_key_hint(keys)
+    message, answer = "unknown key", compose_key_hint(file, keys, value)
     edits: tuple[Respell | Drop, ...] = () if answer else (Drop(),)
     if answer is None and close:
         edits = (Respell(str(keys[-1]), close),)

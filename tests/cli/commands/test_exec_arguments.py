@@ -15,6 +15,10 @@ from gitmesh.cli.commands.exec import exec_
         ("gitea --db -- -c SELECT", "-c SELECT", None),
         ("gitea --db -At -c SELECT", "-At -c SELECT", None),
         ("--user=root -- gitea ls -l", "ls -l", "root"),
+        ("-it gitea sh -i", "sh -i", None),
+        ("gitea -i -t -u root sh", "sh", "root"),
+        ("gitea --db -it", "", None),
+        ("gitea --db -t -c SELECT", "-t -c SELECT", None),
         ("gitea --user root", "", "root"),
     ],
 )

@@ -213,6 +213,16 @@ def test_set_changes_only_the_selected_images(mesh, registry):
     assert file.read_text().count(digest) == 1
 
 
+def test_setting_the_image_as_a_value_suggests_image_set(mesh, registry):
+    digest = registry.push("example/notes:1.1")
+    file = write_notes_module(mesh, f":1.0@{digest}")
+    (mesh / "assignments/athens/notes.yaml").touch()
+    hint = run("set", "notes", "image=1.1", code=2).partition("try: gitmesh")[2]
+    run(*hint.replace("TAG", "1.1").split())
+    assert f":1.1@{digest}" in file.read_text()
+    run("image", "pin", "notes@athens")
+
+
 def test_new_tag_of_the_same_image_needs_no_pin(mesh, registry):
     digest = registry.push("example/notes:1.1")
     file = write_notes_module(mesh, f":1.0@{digest}")
