@@ -39,7 +39,7 @@ _PLACEHOLDERS: Mapping[str, Schema] = {
 _COSTS = (
     (r" --fresh ", Cost.LOSES_DATA),
     (r" --moved ", Cost.NEEDS_DATA_MOVED),
-    (r"^gitmesh unassign ", Cost.STOPS_SERVICE),
+    (r"^gitmesh remove ", Cost.STOPS_SERVICE),
     (r" --grant |^gitmesh reveal ", Cost.WIDENS_ACCESS),
     (r" --unset$| --pinned$|^(git rm|rm|git checkout) ", Cost.DISCARDS_TEXT),
 )
@@ -68,7 +68,7 @@ def fix_as_json(fix: Fix, at: At, files: Mapping[str, bytes]) -> dict[str, Json]
 
 def _placeholders(fix: Fix) -> dict[str, Schema]:
     """Return the schema of each placeholder in the fix's command."""
-    words = re.split("[ @]", fix.command or "")
+    words = re.split("[ @=]", fix.command or "")
     if words[0] != "gitmesh" or "--unset" in words:
         return {}  # uppercase words are then the user's own file names or keys
     return {

@@ -194,10 +194,10 @@ def earlier_attempt_warnings(
         if other.node == node:
             continue
         if other.id not in checkout.record.assignments:
-            undo = f"gitmesh unassign {other.module} {other.node}"
+            undo = f"gitmesh remove {other.module}@{other.node}"
             yield f"{other.id} is also assigned but not deployed; if that was the wrong node, run: {undo}"
         elif is_imported_module(checkout, other.module):
-            undo = f"gitmesh unassign {other.module} {node}"
+            undo = f"gitmesh remove {other.module}@{node}"
             yield f"{other.id} is already deployed; if these containers run on {other.node}, run: {undo}"
     images = {repository(each.image) for each in adoption.containers.values()}
     for name in sorted(checkout.mesh.modules.keys() - {each.module for each in adoptions}):

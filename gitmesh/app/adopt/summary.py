@@ -57,7 +57,7 @@ def describe_unadopted(
         ways.append({"text": "or, to get a route and use the mesh's database", "command": command})
     for id_, adoption in adopted.items() if container.project else ():
         if any(one.project == container.project for one in adoption.containers.values()):
-            undo = f"gitmesh unassign {id_.replace('@', ' ')}"
+            undo = f"gitmesh remove {id_}"
             ways.append(
                 {"text": f"before that, because {id_} covers part of the same project", "command": undo}
             )

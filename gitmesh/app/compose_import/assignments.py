@@ -34,7 +34,7 @@ def assign_to_node(
         message = (
             f"the module is already assigned as {others[0]}\n"
             "to update it, import without --node\n"
-            "to correct its node, use `gitmesh move` or `gitmesh unassign`\n"
+            "to correct its node, use `gitmesh move` or `gitmesh remove`\n"
             f"to add a second instance, run `gitmesh assign {module} {node}`\n"
             "to import a different project, pass --name"
         )

@@ -320,7 +320,7 @@ class _Setup(Struct):
         if not last.is_deployed and controller:
             self.result.notes += first_steps(checkout, controller)
         if holder := checkout.resolve()[0].holders.get("mesh-git"):
-            self.result.notes.append(f"retire the old host: gitmesh unassign {holder.replace('@', ' ')} --pr")
+            self.result.notes.append(f"retire the old host: gitmesh remove {holder} --pr")
 
     def _poll(
         self,

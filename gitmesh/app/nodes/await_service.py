@@ -96,7 +96,7 @@ def _relevant_causes(status: MeshStatus, id_: str, site: Site | None) -> list[Ca
 def _not_ready_error(id_: str, why: str) -> CommandError:
     """Return an error with the commands that undo the assignment or continue waiting."""
     module, _, node = id_.partition("@")
-    undo = f"gitmesh unassign {module} {node}, then commit and push (the data is kept)"
+    undo = f"gitmesh remove {module}@{node}, then commit and push (the data is kept)"
     return CommandError(
         f"{why}\nto undo: {undo}\nto continue waiting:",
         shlex.join(("gitmesh", "add", module, "--node", node)),

@@ -314,7 +314,7 @@ def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
         for id_, assignment in mesh.assignments.items():
             for key, value in assignment.values.items():
                 if key.endswith(".name") and isinstance(value, str) and value.endswith(f".{old}"):
-                    rename = ["gitmesh", "set", id_, key, value.removesuffix(old) + first.domain]
+                    rename = ["gitmesh", "set", id_, f"{key}={value.removesuffix(old)}{first.domain}"]
                     yield (
                         f"{value} keeps its name; to rename it, run this command, then commit and push: "
                         f"{shlex.join(rename)}"
@@ -350,7 +350,7 @@ def _certificate_warnings(first: FirstMachine) -> Iterator[str]:
         if old := first.previous_domain():
             yield (
                 f"the new certificate will not cover names under {old}; to keep them, first deploy: "
-                f"gitmesh set {LEGO}@{first.node} extra-names '*.{old}'"
+                f"gitmesh set {LEGO}@{first.node} extra-names='*.{old}'"
             )
     elif not first.is_local and any(map(is_private_address, addresses)):
         yield (

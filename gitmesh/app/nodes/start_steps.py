@@ -334,7 +334,7 @@ def _change_domain_steps(first: FirstMachine, pushed: bool) -> Iterator[ShellSte
         return
     lines = [f"sed -i.old 's/^domain:.*/domain: {first.domain}/' mesh.yaml && rm mesh.yaml.old"]
     if edge := first.outdated_email_file():
-        lines.append(shlex.join(["gitmesh", "set", f"caddy@{first.node}", "acme", first.email]))
+        lines.append(shlex.join(["gitmesh", "set", f"caddy@{first.node}", f"acme={first.email}"]))
     if pushed:
         lines.append(f"git commit -qm 'Change the domain to {first.domain}' mesh.yaml {edge}\ngit push -q")
     yield ShellStep(first.folder, "\n".join(lines), purpose="Change the domain.")

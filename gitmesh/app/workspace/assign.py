@@ -240,7 +240,7 @@ def _check_public_names_unchanged(
                 f"{id_} already exists as `{has[key]}`, and a module can run only once per node; nothing "
                 "was written\n"
                 "assign a second instance to another node, or change the public name of this one",
-                shlex.join(("gitmesh", "set", id_, key, text)),
+                shlex.join(("gitmesh", "set", id_, f"{key}={text}")),
             )
 
 

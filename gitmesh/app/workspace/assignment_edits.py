@@ -90,7 +90,7 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
     if assignment.spread is not None:
         return f"{pin}  # or: git rm {assignment.at.file}"
     if requirement is None and (route := name.removesuffix("-sign-in")) != name:
-        return f"{pin}  # or, to admit everyone: gitmesh set {consumer} {route}.sign-in false"
+        return f"{pin}  # or, to admit everyone: gitmesh set {consumer} {route}.sign-in=false"
     if requirement is not None and requirement.optional and reads_current_definitions(mesh):
         return f"{pin}  # or: gitmesh assign {assignment.module} {assignment.node} --without {name}"
     return pin
@@ -176,7 +176,7 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, lab
     _check_label(mesh, label)
     if "." in key and not setting_key(definition, key):
         check_setting_key(mesh, definition, key)
-        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module}@NODE {key} VALUE")
+        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module} {key}=VALUE")
     path = f"values/{module}.yaml"
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
     keys = ["mesh", key] if label is None else ["labels", label, key]

@@ -81,7 +81,7 @@ def _with_default_name_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
     name = default_names(checkout.mesh, assignment).get(key)
     if name is None:
         return refusal
-    usual = Fix("use the default name", f"gitmesh set {id_} {key} {name}")
+    usual = Fix("use the default name", f"gitmesh set {id_} {key}={name}")
     return replace(refusal, answers=(usual, *refusal.answers))
 
 

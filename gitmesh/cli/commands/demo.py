@@ -111,7 +111,7 @@ class DemoStory:
         if self._mesh.postgres:
             fixes.append(("assign", "postgres", "sparta"))
         if self._mesh.caddy:
-            fixes.append(("set", GUESTBOOK, "web.name", SITE))
+            fixes.append(("set", GUESTBOOK, f"web.name={SITE}"))
         if fixes:
             self._heading(
                 "A guestbook declares what it requires. gitmesh refuses it until nothing is missing."

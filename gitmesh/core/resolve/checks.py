@@ -68,7 +68,7 @@ def _identity_held_refusal(each: Assignment, identity: str, other: Assignment) -
             Fix(f"to keep both assignments, set a different `as: NAME` in {each.at.file}"),
             Fix(
                 "if this assignment is left over from a copy or a move, remove it",
-                f"gitmesh unassign {each.module} {each.node}",
+                f"gitmesh remove {each.id}",
             ),
         ),
     )
@@ -177,7 +177,7 @@ def _reuse_handed_fixes(mesh: Mesh, assignment: Assignment, name: str) -> Iterat
         elif was == name and id_.startswith(f"{assignment.module}@") and id_ not in mesh.assignments:
             yield Fix(
                 f"if this assignment replaces {id_}, reuse that secret",
-                f"gitmesh set {assignment.id} {name} {file}",
+                f"gitmesh set {assignment.id} {name}={file}",
             )
 
 

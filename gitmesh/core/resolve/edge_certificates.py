@@ -47,7 +47,7 @@ def check_edge_certificates(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def _edge_problem(mesh: Mesh, provider: Assignment) -> tuple[str, Fix] | None:
-    unassign = f"gitmesh unassign {provider.module} {provider.node}"
+    unassign = f"gitmesh remove {provider.id}"
     edges = list(_edges_on(mesh, provider.node))
     if not edges and not mesh.broken:
         fix = Fix("remove it here, and add it to Caddy's node", unassign)

@@ -68,7 +68,7 @@ def check_issuer_access(draft: ResolutionDraft) -> Iterator[Refusal]:
     for (id_, web), sources in denied.items():
         route = draft.bindings[id_, web]
         extended = ",".join([*draft.reader.ask(route, "allow"), *sorted(sources)])
-        fix = Fix("admit the applications too", f"gitmesh set {id_} {web}.allow {extended}")
+        fix = Fix("admit the applications too", f"gitmesh set {id_} {web}.allow={extended}")
         message = f"sign-on would fail for the applications that connect from {', '.join(sorted(sources))}"
         at = ask_location(route, "allow")
         yield Refusal(Code.ROUTE_BAD, f"{id_}.{web}.allow", message, at, answers=(fix,))

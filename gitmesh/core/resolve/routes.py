@@ -178,12 +178,12 @@ def _option_problems(
         yield Code.NO_PROVIDER, "sign-in", f"no assignment provides `{FORWARD_AUTH}`", ADD_SIGN_ON
     server = draft.bindings.get((route.consumer.id, sign_in_requirement(route.requirement).name))
     if server and server.by == route.consumer.id:
-        fix = Fix("leave the sign-in page open, or restrict it with `allow`", f"{set_command}.sign-in false")
+        fix = Fix("leave the sign-in page open, or restrict it with `allow`", f"{set_command}.sign-in=false")
         yield Code.ROUTE_BAD, "sign-in", "the sign-on provider cannot be behind its own sign-in", fix
     if "groups" in options and "sign-in" not in options:
-        fix = Fix("require sign-in, or set `groups` to []", f"{set_command}.sign-in true")
+        fix = Fix("require sign-in, or set `groups` to []", f"{set_command}.sign-in=true")
         if route.consumer.values.get(f"{name}.sign-in") is False:
-            fix = Fix("to open the route to everyone, also clear its groups", f"{set_command}.groups '[]'")
+            fix = Fix("to open the route to everyone, also clear its groups", f"{set_command}.groups='[]'")
         yield Code.ROUTE_BAD, "groups", "the route admits everyone, because `groups` needs `sign-in`", fix
     is_proxied = bool(proxy_ranges(mesh, mesh.assignments[route.by]))
     if is_proxied and "certificate" in options:

@@ -184,7 +184,7 @@ def test_failure_ends_wait_with_cause_and_rollback(mesh: World, monkeypatch: pyt
     assert (
         "cannot become ready" in output
         and "does not resolve" in output
-        and "gitmesh unassign notes delphi" in output
+        and "gitmesh remove notes@delphi" in output
     )
 
 

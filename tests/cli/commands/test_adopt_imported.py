@@ -236,7 +236,7 @@ def test_warns_of_second_import_without_data(mesh):
 def test_an_assignment_to_the_wrong_node_is_named(mesh):
     import_services(mesh, WEB)
     (mesh / "assignments/athens/wiki.yaml").rename(mesh / "assignments/sparta/wiki.yaml")
-    assert "gitmesh unassign wiki sparta" in adopt_containers(
+    assert "gitmesh remove wiki@sparta" in adopt_containers(
         mesh, container("web", "a/b:1", [], [volume("data")])
     )
 
@@ -274,7 +274,7 @@ def test_suggests_unassigning_server_adopted_alone(mesh):
         container("db", "postgres:17", [], [data]),
         options=("--match", "wiki-db-1=postgres"),
     )
-    assert "gitmesh unassign postgres athens" in output
+    assert "gitmesh remove postgres@athens" in output
 
 
 # --- which files are read --------------------------------------------------------------------------------
@@ -348,7 +348,7 @@ def test_moved_route_suggests_its_new_name(mesh):
     output = import_services(
         mesh, app, "side: {image: a/c:1, ports: ['81:80'], labels: {caddy: b.meier.net}}"
     ).output
-    assert "gitmesh set wiki@athens web.name b.meier.net" in output
+    assert "gitmesh set wiki@athens web.name=b.meier.net" in output
 
 
 def test_different_placement_is_reported_as_change(mesh):

@@ -85,7 +85,7 @@ def test_the_name_of_a_new_route_is_not_lost_without_a_node(mesh):
     labelled = (each.replace("}", f", labels: {{caddy: {each[0]}.birds.net}}}}") for each in (A, B))
     (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{', '.join(labelled)}}}")
     done = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--yes")
-    assert re.search(r"gitmesh set wiki@athens \S+ b.birds.net", done.output)
+    assert re.search(r"gitmesh set wiki@athens \S+=b.birds.net", done.output)
 
 
 @pytest.mark.parametrize("node", [(), ("--node", "athens")])

@@ -147,7 +147,7 @@ def test_duplicate_identity_is_attributed_to_copy(mesh: Path) -> None:
     (mesh / GITEA).write_text("as: gitea_sparta\nvalues: {web.name: c.example.org}\n")
     refused = gitmesh("check").output
     assert "refused[identity-held]: gitea@athens: the identity" in refused
-    assert "gitmesh unassign gitea athens\n" in refused
+    assert "gitmesh remove gitea@athens\n" in refused
 
 
 @pytest.mark.rule("G8")

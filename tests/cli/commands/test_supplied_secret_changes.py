@@ -75,7 +75,7 @@ def test_untracked_mesh_file_is_reported(world):
 def test_a_moved_assignment_is_offered_its_key(world):
     gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh)
     gitmesh("set", "wiki@sparta", "smtp-password", "--unset", "--repo", world.mesh)
-    assert "gitmesh set wiki@sparta smtp-password wiki@athens.smtp-password" in output_of(world, "check")
+    assert "gitmesh set wiki@sparta smtp-password=wiki@athens.smtp-password" in output_of(world, "check")
 
 
 def test_fixes_for_module_copy_keep_their_commands(world):
