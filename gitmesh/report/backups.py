@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status import MeshStatus, format_age
 from gitmesh.report.wording import in_utc, join_with_and
 
@@ -23,8 +24,15 @@ def backups_of(status: MeshStatus) -> BackupReport:
     return BackupReport(dict(sorted(sets.items())), uncovered)
 
 
+def backups_are_off(status: MeshStatus) -> bool:
+    """Return whether no backups are scheduled. The reports count too, because the clone may be outdated."""
+    return status.lacks_backup_settings and not any(each.due for each in backups_of(status).sets.values())
+
+
 def backup_summary(status: MeshStatus) -> Iterator[str]:
     """Yield the lines for `gitmesh status`, with the ages of the least recent backup and verification."""
+    if backups_are_off(status):
+        yield "backups are off; to turn them on: gitmesh backup enable URL"
     report = backups_of(status)
     sets = {name: each for name, each in report.sets.items() if each.due}
     saved = {name: each for name, each in sets.items() if each.points}
@@ -43,25 +51,26 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     yield from _uncovered_lines(report)
 
 
-def set_table(report: BackupReport, now: int) -> Iterator[str]:
+def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator[str]:
     """Yield a row for each application, followed by the uncovered data."""
-    rows = [("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP")]
+    rows = []
     for name, each in report.sets.items():
         last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
         due = in_utc(max(each.due, now)) if each.due else "before upgrades"
         rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
-    yield from aligned(rows)
-    yield from _uncovered_lines(report)
+    yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
+    for line in _uncovered_lines(report):
+        yield from screen.wrap(line, indent=2)
 
 
-def point_table(sets: Mapping[str, BackupStatus]) -> Iterator[str]:
+def point_table(sets: Mapping[str, BackupStatus], screen: Screen = PIPE) -> Iterator[str]:
     """Yield a row for each restore point, oldest first."""
     rows = [
         (name, each.id, in_utc(each.time), format_size(each.size), each.reason, each.commit[:12])
         for name, status in sets.items()
         for each in status.points
     ]
-    return aligned([("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), *rows])
+    return screen.table(("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), rows)
 
 
 def format_size(size: int) -> str:
@@ -82,8 +91,3 @@ def _verification(status: BackupStatus, now: int) -> str:
 def format_ago(time: int, now: int) -> str:
     """Round up to minutes, so that `status --watch` does not redraw every second."""
     return f"{format_age(max(60, now - time))} ago" if time else "never"
-
-
-def aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import groupby
 from operator import attrgetter
 
@@ -11,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.command_guard import GUARDED
-from gitmesh.core.model.condition import BACKUP_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
     CONFIRM_DATA_PATTERN,
     RECOVER_VAULT,
@@ -25,11 +26,14 @@ from gitmesh.report import status as by_node
 from gitmesh.report.backups import backup_summary
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node, without_node
 from gitmesh.report.hint import Hint
+from gitmesh.report.node_details import node_lines
 from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.safe import safe
+from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.ssh_commands import Ssh, hint_with_ssh, with_ssh
 from gitmesh.report.stages import stage_lines
-from gitmesh.report.status import APPLIED, MeshStatus, NodeStatus, collapse_remarks
+from gitmesh.report.states import HEALTHY, states_by_name
+from gitmesh.report.status import STOPPED, MeshStatus, NodeStatus, collapse_remarks
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize, short_time
 
 _LOGS = Hint("gitmesh logs {subject}")
@@ -109,7 +113,7 @@ _INDENT = " " * 9
 _EMBEDDED_COMMAND = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
 
 
-class Overview(Struct, frozen=True):
+class Overview(Struct, frozen=True, dict=True):
     """A status with its causes. `narrowed` is True if it covers only some nodes or assignments."""
 
     status: MeshStatus
@@ -133,7 +137,9 @@ class Overview(Struct, frozen=True):
             or (each.condition in self.status.conditions and each.condition.reason is not Reason.ROTATING)
             or assignment_of(each.condition.subject) in chosen
         ]
-        return Overview(replace(self.status, nodes=nodes), causes, narrowed=True)
+        # Whether backups are off depends on the reports of all nodes.
+        status = replace(self.status, nodes=nodes, lacks_backup_settings=False)
+        return Overview(status, causes, narrowed=True)
 
     def without_ages(self) -> Overview:
         """Return a copy whose rendering does not change merely because reports get older."""
@@ -168,6 +174,11 @@ class Overview(Struct, frozen=True):
                 if each.reason in _BROKEN and each.severity.needs_attention
             }
         return sorted(found)
+
+    @cached_property
+    def states(self) -> Mapping[str, str]:
+        """The state of each node and assignment, as every view shows it."""
+        return states_by_name(self.status, self.causes, self.down)
 
     @property
     def summary(self) -> str:
@@ -257,63 +268,80 @@ def _split_out_commands(text: str) -> Iterator[str]:
         yield rest
 
 
-def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[str]:
+def _labelled(label: str, text: str, screen: Screen) -> Iterator[str]:
+    return screen.for_message(text).wrap(text, label.ljust(len(_INDENT)), state=label)
+
+
+def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None, screen: Screen) -> Iterator[str]:
     condition = cause.condition
     text, *effects = describe_cause(replace(cause, condition=_escape_condition(condition)), "\n").split("\n")
     first, *ways = (
         with_ssh(each, subject_node(condition.subject), ssh) for each in _split_out_commands(text)
     )
-    effects = ways + effects
-    yield f"{condition.severity:<8} {first}"
-    yield from (f"{_INDENT}{each}" for each in effects)
+    yield from _labelled(condition.severity, first, screen)
+    # Commands and log lines are never wrapped, so that they can be copied.
+    yield from (f"{_INDENT}{safe(each)}" for each in ways)
     for progress in status.rollouts if condition.reason in ROLLOUT_REASONS else ():
         if progress.module == condition.subject:
-            yield from (f"{_INDENT}{line}" for line in stage_lines(progress.rollout))
+            effects += stage_lines(progress.rollout)
     if cause.alike:
         others = list(map(subject_node, cause.alike))
-        yield f"{_INDENT}the same on {pluralize(len(others), 'more node')}: {join_with_and(others)}"
+        effects.append(f"the same on {pluralize(len(others), 'more node')}: {join_with_and(others)}")
+    for each in effects:
+        yield from screen.wrap(each, _INDENT)
     if len(condition.lines) > (condition.reason in _QUOTES_LAST_LINE):
-        yield from (f"{_INDENT}| {line}" for line in condition.lines)
+        yield from (f"{_INDENT}| {safe(line)}" for line in condition.lines)
     since = [f"since {short_time(condition.since, status.now)}"] if condition.since else []
     page = [f"gitmesh explain {condition.reason}"] if condition.severity.needs_attention else []
     yield from [f"{_INDENT}{'; '.join(since + page)}"] * bool(since or page)
     word = "or" if condition.reason is Reason.ROTATING and not condition.severity.needs_attention else "try"
     yield from (
-        f"{_INDENT}{word}: {hint_with_ssh(each, ssh)}" for each in suggested_commands(condition, status)
+        f"{_INDENT}{word}: {safe(hint_with_ssh(each, ssh))}" for each in suggested_commands(condition, status)
     )
 
 
 # --- the whole mesh ------------------------------------------------------------------------------------
 
 
-def _summarised_cause_lines(overview: Overview, ssh: Ssh | None) -> Iterator[str]:
+def _summarised_cause_lines(overview: Overview, ssh: Ssh | None, screen: Screen) -> Iterator[str]:
     """Yield the causes, merged across nodes. If many have the same reason, show a few and count the rest."""
     folded = fold_causes(overview.causes)
     for (severity, reason), group in groupby(folded, attrgetter("condition.severity", "condition.reason")):
         causes = list(group)
         shown = _EXAMPLES if len(causes) > MANY_NODES else len(causes)
-        yield from (line for each in causes[:shown] for line in _cause_lines(each, overview.status, ssh))
+        yield from (
+            line for each in causes[:shown] for line in _cause_lines(each, overview.status, ssh, screen)
+        )
         if rest := [name for each in causes[shown:] for name in (each.condition.subject, *each.alike)]:
-            yield f"{severity:<8} {len(rest)} more with the reason {reason}: {join_with_and(rest)}"
+            text = f"{len(rest)} more with the reason {reason}: {join_with_and(rest)}"
+            yield from _labelled(severity, text, screen)
             yield f"{_INDENT}to list them: gitmesh status --verbose"
 
 
-def render(overview: Overview, ssh: Ssh | None = None, *, verbose: bool = False) -> str:
+def render(
+    overview: Overview, ssh: Ssh | None = None, *, verbose: bool = False, screen: Screen = PIPE
+) -> str:
     """Render the overview as terminal-safe text (F6), wrapping commands for nodes in `ssh`."""
     status = overview.status
-    every_cause = (line for each in overview.causes for line in _cause_lines(each, status, ssh))
-    causes = list(every_cause if verbose else _summarised_cause_lines(overview, ssh))
+    every_cause = (line for each in overview.causes for line in _cause_lines(each, status, ssh, screen))
+    causes = list(every_cause if verbose else _summarised_cause_lines(overview, ssh, screen))
     lists_nodes = verbose or overview.narrowed
-    notes = [f"warning  {each}" for each in status.warnings if each not in status.redundant_warnings]
-    notes += [] if lists_nodes else _note_lines(status.nodes)
-    rest = list(by_node.node_lines(status, ssh)) if lists_nodes else _healthy_lines(overview)
-    parts = (
-        [f"{status.mesh}: {overview.summary}"],
-        causes,
-        notes,
-        [_deploy_line(overview), *rest, *backup_summary(status)],
-    )
-    return "\n\n".join("\n".join(map(safe, part)) for part in parts if part) + "\n"
+    notes: list[str] = []
+    for warning in status.warnings:
+        if warning not in status.redundant_warnings:
+            notes += _labelled("warning", warning, screen)
+    details = list(screen.wrap(_deploy_line(overview), indent=2))
+    if lists_nodes:
+        details += node_lines(status, overview.states, ssh, screen)
+    else:
+        for note in _note_lines(status.nodes):
+            notes += _labelled("note", note, screen)
+        for state in (HEALTHY, STOPPED):
+            details += _services_in_state(overview, state, screen)
+    for line in backup_summary(status):
+        details += screen.wrap(line, indent=2)
+    headline = list(screen.wrap(overview.summary, f"{status.mesh}: "))
+    return "\n\n".join("\n".join(part) for part in (headline, causes, notes, details) if part) + "\n"
 
 
 def _note_lines(nodes: Sequence[NodeStatus]) -> list[str]:
@@ -327,49 +355,29 @@ def _note_lines(nodes: Sequence[NodeStatus]) -> list[str]:
         for each in notes:
             alike.setdefault(without_node(each, node.node), []).append((node.node, each))
     lines = [
-        f"note     {first}" + (f" (the same on {join_with_and(node for node, _ in rest)})" if rest else "")
+        first + (f" (the same on {join_with_and(node for node, _ in rest)})" if rest else "")
         for (_, first), *rest in alike.values()
     ]
-    more = (
-        [f"note     and {len(lines) - _MAX_NOTES} more: gitmesh status NODE"]
-        if len(lines) > _MAX_NOTES
-        else []
-    )
+    more = [f"and {len(lines) - _MAX_NOTES} more: gitmesh status NODE"] if len(lines) > _MAX_NOTES else []
     return lines[:_MAX_NOTES] + more
 
 
-def _affected_subjects(overview: Overview) -> set[str]:
-    return {
-        name
-        for each in overview.causes
-        if each.condition.reason not in BACKUP_REASONS
-        for name in each.concerns
-    }
-
-
 def deploy_progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:
-    """Return the nodes that the deployment targets, that accepted it, and that run all of it."""
+    """Return the nodes that the deployment targets, that accepted it, and on which it is healthy."""
     nodes = [each for each in overview.status.nodes if each.approved]
-    accepted, troubled = (
-        [each for each in nodes if each.has_accepted(overview.status.seq)],
-        _affected_subjects(overview),
-    )
-    running = [
-        each
-        for each in accepted
-        if set(each.assignments.values()) <= {APPLIED} and troubled.isdisjoint((each.node, *each.assignments))
-    ]
-    return [each.node for each in nodes], [each.node for each in accepted], [each.node for each in running]
+    accepted = [each.node for each in nodes if each.has_accepted(overview.status.seq)]
+    healthy = [name for name in accepted if overview.states[name] == HEALTHY]
+    return [each.node for each in nodes], accepted, healthy
 
 
 def _deploy_line(overview: Overview) -> str:
-    """Return the line that shows when the deployment was approved and where it is accepted and running."""
+    """Return the line that shows when the deployment was approved and where it is accepted and healthy."""
     status = overview.status
-    nodes, accepted, running = deploy_progress(overview)
+    nodes, accepted, healthy = deploy_progress(overview)
     return (
         f"deploy {status.seq} of commit {status.commit[:12]}: approved "
         f"{short_time(status.approved, status.now)}, accepted by {_describe_subset(accepted, nodes)}, "
-        f"running on {_describe_subset(running, nodes)}"
+        f"healthy on {_describe_subset(healthy, nodes)}"
     )
 
 
@@ -384,17 +392,17 @@ def _describe_subset(subset: Sequence[str], nodes: Sequence[str]) -> str:
     return join_with_and(subset) if len(subset) <= max(len(others), 1) else f"all but {join_with_and(others)}"
 
 
-def _healthy_lines(overview: Overview) -> list[str]:
-    troubled = _affected_subjects(overview)
+def _services_in_state(overview: Overview, state: str, screen: Screen) -> Iterator[str]:
     modules: dict[str, list[str]] = {}
     for node in overview.status.nodes:
-        for id_, state in node.assignments.items():
-            if state == APPLIED and id_ not in troubled:
+        for id_ in node.assignments:
+            if overview.states[id_] == state:
                 modules.setdefault(module_of(id_), []).append(id_)
     names = [
         ids[0] if len(ids) == 1 else f"{name} on {len(ids)} nodes" for name, ids in sorted(modules.items())
     ]
-    return [f"healthy: {join_with_and(names, 12)}"] if names else []
+    if names:
+        yield from screen.wrap(join_with_and(names, 12), f"{state}: ", state)
 
 
 def as_json(overview: Overview) -> Json:

@@ -71,6 +71,7 @@ def read_report(
         remarks=remarks,
         notes=notes,
         backups=report.backups or BackupReport(),
+        capacity=report.capacity,
         failures=failures_of(report, assignments, vault),
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
         conditions=[_mark_if_overdue(escalate_overdue(each, report.issued), now) for each in conditions],

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct, field
 
@@ -17,9 +17,9 @@ from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.report.hint import Hint
 from gitmesh.report.rollouts import RolloutProgress
 from gitmesh.report.service_facts import ServiceFacts
-from gitmesh.report.ssh_commands import Ssh, with_ssh
 from gitmesh.report.uses import Use
 from gitmesh.report.wording import in_utc
+from gitmesh.trust.documents import Capacity
 
 APPLIED = "applied"
 STARTING = "starting"
@@ -88,6 +88,7 @@ class NodeStatus(Struct, frozen=True):
     waits_on: Mapping[str, str] = field(default_factory=dict)
     """The awaited provider for each entry of `why` that describes a wait."""
     backups: BackupReport = field(default_factory=BackupReport)
+    capacity: Capacity | None = None
 
     @property
     def has_left(self) -> bool:
@@ -184,6 +185,8 @@ class MeshStatus(Struct, frozen=True):
     redundant_warnings: Collection[str] = ()
     """The entries of `unpublished` that a condition also reports. Only the JSON output lists them."""
     rollouts: Sequence[RolloutProgress] = ()
+    lacks_backup_settings: bool = False
+    """Whether the clone's mesh.yaml has no `backup` section."""
 
     @property
     def warnings(self) -> list[str]:
@@ -261,33 +264,6 @@ def _deduplicate_remarks(texts: Sequence[str]) -> list[str]:
     ]
 
 
-def node_lines(status: MeshStatus, ssh: Ssh | None = None) -> Iterator[str]:
-    """Yield a heading for each node, followed by its assignments' states and its notes."""
-    for node in status.nodes:
-        yield f"{node.node}: {_node_heading(status, node)}"
-        if node.alarm:
-            yield f"  alarm: {node.alarm}"
-        yield from (with_ssh(each, node.node, ssh) for each in _assignment_lines(node))
-        yield from (f"  {note}" for note in collapse_remarks(node.all_notes))
-
-
-def _assignment_lines(node: NodeStatus) -> Iterator[str]:
-    width = max(map(len, node.assignments), default=0)
-    for assignment, state in node.assignments.items():
-        first, *more = _collapse_waits(node.why.get(assignment, ()), node.waits_on) or ("",)
-        yield f"  {assignment:<{width}}  {state} {first}".rstrip()
-        yield from (f"  {assignment:<{width}}  {state} {why}" for why in more)
-        yield from (f"      {remark}" for remark in collapse_remarks(node.remarks.get(assignment, ())))
-
-
-def _collapse_waits(why: Sequence[str], waits_on: Mapping[str, str]) -> list[str]:
-    """Merge the waits on each provider into one line. The JSON output lists all of them."""
-    by: dict[str, list[str]] = {}
-    for each in why:
-        by.setdefault(waits_on.get(each, each), []).append(each)
-    return [alike[0] if len(alike) == 1 else f"{alike[0]} and {len(alike) - 1} more" for alike in by.values()]
-
-
 def collapse_remarks(remarks: Sequence[str]) -> list[str]:
     """Merge three or more remarks with the same prefix into one line. The JSON output lists all."""
     kinds: dict[str, list[str]] = {}
@@ -297,14 +273,6 @@ def collapse_remarks(remarks: Sequence[str]) -> list[str]:
     for alike in kinds.values():
         lines += alike if len(alike) < 3 else [f"{alike[0]}, and {len(alike) - 1} more"]
     return lines
-
-
-def _node_heading(status: MeshStatus, node: NodeStatus) -> str:
-    if node.note:
-        return node.note
-    behind = "" if node.has_accepted(status.seq) else f", still at deploy {node.seq}"
-    paused = f"{node.paused}; " if node.paused else ""
-    return f"{paused}reported {format_age(node.age or 0)} ago{behind}"
 
 
 def format_age(seconds: int) -> str:

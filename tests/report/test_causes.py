@@ -88,7 +88,7 @@ def test_paused_sign_in_server_names_the_protected_routes() -> None:
 def test_healthy_status_has_three_lines() -> None:
     assert render(build_overview()) == (
         "hellas: all services are healthy\n\n"
-        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, running on all nodes\n"
+        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, healthy on all nodes\n"
         "healthy: caddy@delphi, gitea@athens, gitmesh-vault@delphi, miniflux@athens, postgres@sparta "
         "and umami@athens\n"
     )
@@ -106,7 +106,7 @@ def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
         "         since 12:38 UTC; gitmesh explain node-silent\n"
         "         try: gitmesh doctor  # as root on sparta\n"
         "         try: gitmesh what-if sparta\n\n"
-        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, running on delphi\n"
+        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, healthy on delphi\n"
         "healthy: caddy@delphi and gitmesh-vault@delphi\n"
     )
     assert list(problems_in(found).causes) == ["sparta silent"]

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
 from gitmesh.report.notices import problems_in
 from gitmesh.report.overview import Overview
-from gitmesh.report.services import DOWN, services_of
+from gitmesh.report.services import services_of
+from gitmesh.report.states import DOWN
 from gitmesh.report.status import APPLIED, STARTING, WAITING
 from tests.report.test_causes import APPS, DATABASE, NOW, build_overview, failed, unreachable_conditions
 

@@ -357,6 +357,7 @@ def status_of(
         controller=published.record.holders.get("mesh-controller", ""),
         issued=head.deploy.issued,
         services=service_facts(declared.values()),
+        lacks_backup_settings=mesh.backup is None,
     )
 
 

@@ -22,10 +22,11 @@ from gitmesh.cli.assign_options import TerminalPrompter, assign_options
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive, read_secret_input
+from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.plan.mesh_plan import MeshPlan
-from gitmesh.report.backups import aligned
 from gitmesh.report.plan import as_summary
 from gitmesh.report.safe import safe
+from gitmesh.report.screen import PIPE
 from gitmesh.trust.secret import Secret
 
 
@@ -168,10 +169,12 @@ def _print_listing(entries: Sequence[Entry], form: str) -> None:
     if form == "json":
         click.echo(json.dumps({"v": 1, "result": "listed", "modules": to_builtins(entries)}))
         return
+    screen = stdout_screen()
     for kind in ("application", "provider"):
         rows = [(each.name, each.describe_grades(), each.about) for each in entries if each.kind == kind]
-        _print_text("\n".join((*aligned([(kind.upper(), "TESTED", "DESCRIPTION"), *rows]), "")))
-    _print_text("Tests may use packages instead of the module's image; see docs/reference/applications.md.")
+        _print_text("\n".join((*screen.table((kind.upper(), "TESTED", "DESCRIPTION"), rows), "")))
+    caveat = "Tests may use packages instead of the module's image; see docs/reference/applications.md."
+    _print_text("\n".join(screen.wrap(caveat)))
     _print_text("next: gitmesh add NAME")
 
 
@@ -190,8 +193,10 @@ def _print_result(added: AddResult, form: str, shown: set[str]) -> None:
         "user": added.user,
         "password" if added.user else "token": added.password,
     }
+    # A row may end in a command to paste, so it is never wrapped.
+    _, *connections = PIPE.table(("STATE", "OF", "TO"), [_connection_row(each) for each in added.connections])
     parts = (
-        list(aligned([_connection_row(each) for each in added.connections])),
+        connections,
         [each for each in added.notes if each not in shown],
         [f"{added.assignment} is running"] if added.result == "running" else [],
         [f"  {key:<9} {value}" for key, value in rows.items() if value],

@@ -78,6 +78,7 @@ def enable(
     """
     from gitmesh.app.backup.enable import EnableRequest, await_first_points, commit_settings
     from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.core.model.codec import encode
     from gitmesh.report.backups import backups_of, set_table
 
@@ -108,7 +109,7 @@ def enable(
             )
         )
         return
-    _print([*set_table(backups_of(status), status.now), ""] if status else [])
+    _print([*set_table(backups_of(status), status.now, stdout_screen()), ""] if status else [])
     click.echo(
         "To recover the mesh, you need all of these. Keep a copy outside the mesh:\n"
         f"  the location {url}\n  the storage credential\n"
@@ -193,6 +194,7 @@ def list_(name: str | None, repo: Path | None, credentials: Path | None, form: s
     """
     from gitmesh.app.backup.run import select_sets
     from gitmesh.app.nodes.mesh_status import collect_status
+    from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.core.model.backup import BackupReport
     from gitmesh.core.model.codec import encode
     from gitmesh.report.backups import backups_of, point_table, set_table
@@ -204,7 +206,8 @@ def list_(name: str | None, repo: Path | None, credentials: Path | None, form: s
     if form == "json":
         click.echo(json.dumps({"v": 1, **encode(BackupReport(sets, report.uncovered), strict=True)}))
     else:
-        _print(point_table(sets) if name else set_table(report, status.now))
+        screen = stdout_screen()
+        _print(point_table(sets, screen) if name else set_table(report, status.now, screen))
 
 
 def _progress(line: str) -> None:

@@ -15,7 +15,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 
 
 def _complete_state(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
-    from gitmesh.report.services import SERVICE_STATES
+    from gitmesh.report.states import SERVICE_STATES
 
     return [each for each in SERVICE_STATES if each.startswith(prefix)]
 
@@ -44,18 +44,20 @@ def list_services(
 
     Exits with 0 even if a service has failed. Run `gitmesh status` for causes and fixes.
     """
-    from msgspec import to_builtins
-
     from gitmesh.app.status import filter_status, read_status_with_versions
-    from gitmesh.report.services import SERVICE_STATES, service_table, services_of
+    from gitmesh.cli.output.screen import stdout_screen
+    from gitmesh.report.services import service_table, services_of
+    from gitmesh.report.states import SERVICE_STATES
 
     with report_errors_as(form):
         if unknown := [each for each in states if each not in SERVICE_STATES]:
             raise UsageError(f"unknown state `{unknown[0]}`; available: {', '.join(SERVICE_STATES)}")
         overview = read_status_with_versions(repo, credentials)
         overview = filter_status(overview, names, "gitmesh list") if names else overview
-    services = [each for each in services_of(overview) if not states or each.state in states]
+    services = services_of(overview)
+    if states:
+        services = [each for each in services if each.state in states or each.json_state in states]
     if form == "json":
-        click.echo(json.dumps({"v": 1, "services": to_builtins(services)}))
+        click.echo(json.dumps({"v": 1, "services": [each.as_json() for each in services]}))
     else:
-        click.echo("\n".join(service_table(services, overview.status.now)))
+        click.echo("\n".join(service_table(services, overview.status.now, stdout_screen())))

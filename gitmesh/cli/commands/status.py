@@ -63,6 +63,7 @@ def status(
     """
     from gitmesh.app.nodes.access import ssh_prefix_lookup
     from gitmesh.app.status import expiry_error, filter_status, read_status
+    from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.report.overview import as_json, render
 
     shown, ssh = "", ssh_prefix_lookup(repo)
@@ -84,7 +85,8 @@ def status(
             if form == "json":
                 click.echo(json.dumps(as_json(overview) | (_error_json(stale) if stale else {})))
             else:
-                click.echo("\n" * bool(shown) + render(overview, ssh, verbose=verbose), nl=False)
+                text = render(overview, ssh, verbose=verbose, screen=stdout_screen())
+                click.echo("\n" * bool(shown) + text, nl=False)
         shown = news
         if stale and form != "json":
             raise stale

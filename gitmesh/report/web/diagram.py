@@ -7,7 +7,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from gitmesh.report.services import DOWN, HEALTHY, Service
+from gitmesh.report.services import Service
+from gitmesh.report.states import DOWN, HEALTHY
 from gitmesh.report.status import FAILED, ROLLED_BACK
 from gitmesh.report.wording import pluralize
 

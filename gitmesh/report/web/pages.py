@@ -16,13 +16,15 @@ from gitmesh import __version__
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.resolve.explanation import explain_choices
 from gitmesh.report import plan, what_if
-from gitmesh.report.backups import backups_of, format_size
+from gitmesh.report.backups import backups_are_off, backups_of, format_size
 from gitmesh.report.causes import Cause, fold_causes, subject_node
 from gitmesh.report.graph import build_graph
+from gitmesh.report.nodes import capacity_figures
 from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands
 from gitmesh.report.safe import safe
-from gitmesh.report.services import HEALTHY, Service, services_of
-from gitmesh.report.status import REVOKED, NodeStatus, collapse_remarks
+from gitmesh.report.services import Service, services_of
+from gitmesh.report.states import TONES
+from gitmesh.report.status import collapse_remarks
 from gitmesh.report.uses import describe_losses
 from gitmesh.report.web.diagram import diagram_boxes, unhealthy_first
 from gitmesh.report.web.model import MeshSnapshot
@@ -35,6 +37,8 @@ _POLICY = (
     "form-action 'none'"
 )
 _FILTERS = (
+    backups_are_off,
+    capacity_figures,
     collapse_remarks,
     describe_cause,
     describe_losses,
@@ -71,7 +75,7 @@ def _environment() -> Environment:
         auto_reload=False,
     )
     environment.filters.update({each.__name__: each for each in _FILTERS})
-    environment.globals.update(version=__version__, seat_effects=what_if.SEAT_EFFECTS)
+    environment.globals.update(version=__version__, seat_effects=what_if.SEAT_EFFECTS, state_tones=TONES)
     return environment
 
 
@@ -85,12 +89,12 @@ class SiteRenderer:
         self.snapshot, self.interval, self.failure = snapshot, interval, failure
         self.policy = _POLICY + ("; connect-src 'self'" if interval else "")
         overview, resolution = snapshot.overview, snapshot.resolution
-        self.status = overview.status
+        self.status, self.states = overview.status, overview.states
         self.services = {each.id: each for each in services_of(overview)}
         self.nodes = {each.node: each for each in self.status.nodes}
         self.deploys = {str(each.first): each for each in snapshot.changes}
         self.backups = backups_of(self.status)
-        self.targeted, self.accepted, self.running = map(set, deploy_progress(overview))
+        self.targeted, _, self.healthy = map(set, deploy_progress(overview))
         self.requirements = explain_choices(resolution) if resolution else {}
         self.providers: dict[str, dict[str, list[str]]] = defaultdict(dict)
         self.consumers: dict[str, dict[str, list[str]]] = defaultdict(dict)
@@ -127,22 +131,3 @@ class SiteRenderer:
 
     def services_named(self, ids: Iterable[str]) -> list[Service]:
         return unhealthy_first(self.services[each] for each in ids)
-
-    def node_state(self, node: NodeStatus) -> str:
-        """Return the state of the node itself, regardless of its services."""
-        if not node.approved:
-            return REVOKED if node.note == REVOKED else "not deployed"
-        if node.silent and not node.paused:
-            return "not reporting"
-        own = (each for each in node.conditions if each.subject == node.node)
-        worst = max(own, key=lambda each: each.severity.needs_attention, default=None)
-        return worst.severity.value if worst else "reporting"
-
-    def node_progress(self, node: NodeStatus) -> str:
-        """Return how far the node is with the current deploy."""
-        if node.node in self.running:
-            return "running"
-        if node.node not in self.accepted:
-            return "pending"
-        services = self.services_named(node.assignments)
-        return next((each.state for each in services if each.state != HEALTHY), "accepted")

@@ -18,7 +18,9 @@ from msgspec.structs import replace
 from gitmesh.app.nodes.mesh_status import fetch_with_reports
 from gitmesh.assets import asset
 from gitmesh.report.expiry import Expiry
-from gitmesh.report.status import MeshStatus, NodeStatus, group_remarks, node_lines
+from gitmesh.report.node_details import node_lines
+from gitmesh.report.overview import Overview
+from gitmesh.report.status import MeshStatus, NodeStatus, group_remarks
 from gitmesh.trust.document_bytes import read_signed, sign_document
 from gitmesh.trust.documents import ApplyFailure, Report
 from gitmesh.trust.keys import raw_signing_key
@@ -64,7 +66,7 @@ def test_shows_running_and_waiting_services(told: MeshSetup) -> None:
     assert heading == "hellas: nothing is wrong; waiting for athens and postgres@sparta"
     commit = git(told.mesh, "rev-parse", "HEAD")
     change = (
-        rf"deploy 1 of commit {commit[:12]}: approved .* UTC, accepted by all but athens, running on delphi"
+        rf"deploy 1 of commit {commit[:12]}: approved .* UTC, accepted by all but athens, healthy on delphi"
     )
     assert [each for each in lines if re.fullmatch(change, each)]
     at = lines.index("athens: has not reported yet")
@@ -79,7 +81,7 @@ def test_shows_running_and_waiting_services(told: MeshSetup) -> None:
 def test_remarks_appear_once_per_assignment(told: MeshSetup) -> None:
     lines = told.status("delphi").output.splitlines()
     at = next(number for number, line in enumerate(lines) if line.startswith("  caddy@delphi"))
-    assert lines[at].split() == ["caddy@delphi", "applied"]
+    assert lines[at].split() == ["caddy@delphi", "healthy"]
     assert len(lines[at:]) == len(set(lines[at:]))
 
 
@@ -361,10 +363,10 @@ def test_text_shows_every_state() -> None:
         notes=["a note"],
     )
     mesh = MeshStatus("hellas", 4, "0" * 40, [found])
-    assert "".join(f"{each}\n" for each in node_lines(mesh)) == (
+    assert "".join(f"{each}\n" for each in node_lines(mesh, Overview.of(mesh).states)) == (
         "athens: reported 2 h ago, still at deploy 3\n"
         "  alarm: two worlds\n"
-        "  app0@athens  applied\n"
+        "  app0@athens  healthy\n"
         "      skipped: a job\n"
         "      owner not set: /a, and 3 more\n"
         "  app1@athens  waiting on x for y and 1 more\n"

@@ -53,7 +53,8 @@ def get(server: OverviewServer, path: str = "/", host: str = "localhost:1234") -
         ("services/umami@sparta.html", "problems", ["node-silent"]),
         ("nodes/sparta.html", "affected", ["gitea@athens"]),
         ("deploys/2.html", "plan", ["recreate gitea", "env.GREETING"]),
-        ("deploys/2.html", "progress", ["pending<", "failed<"]),
+        ("deploys/2.html", "progress", ["degraded<", "failed<"]),
+        ("index.html", "nodes", ["degraded<", "failed<", "% of "]),
     ],
 )
 def test_page_content(files: dict[str, bytes], page: str, id_: str, expected: list[str]) -> None:
@@ -79,7 +80,7 @@ def test_deploy_page_shows_the_stages_of_a_stopped_rollout(world: World) -> None
         assert not world.deploy().refusals
     world.pass_time(3600)
     stages = section(SiteRenderer(snapshot_of(world)).render("deploys/3.html"), "rollout-gitea")
-    assert re.search("canary.*stopped<.*athens.*pending<.*sparta", stages, re.DOTALL)
+    assert re.search("canary.*failed<.*athens.*pending<.*sparta", stages, re.DOTALL)
 
 
 def test_links_are_relative_and_resolve(files: dict[str, bytes]) -> None:
