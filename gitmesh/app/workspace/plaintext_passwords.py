@@ -103,7 +103,7 @@ def _password_warning(module: str, node: str | None, key: str, at: At, is_variab
         answers=(
             Fix(
                 "if it is a password, supply it as a secret",
-                f"gitmesh set {module}@{node or='NODE'} {key} --secret",
+                f"gitmesh set {module}@{node or 'NODE'} {key} --secret",
             )
             if is_variable
             else Fix(

@@ -116,7 +116,7 @@ def service_with(more):
             service_with("volumes: ['/mnt/b/media:/m']"),
             "media=/mnt/b/media",
         ),
-        (A, service_with("labels: {caddy: a.birds.net}"), "web.name a.birds.net"),
+        (A, service_with("labels: {caddy: a.birds.net}"), "web.name=a.birds.net"),
     ],
 )
 def test_changed_exposure_or_placement_needs_review(mesh, first, then, asked):
