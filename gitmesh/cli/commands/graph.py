@@ -17,7 +17,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import supports_colour
 
 
-@click.command(epilog="Example: gitmesh graph gitea@athens --format dot > gitea.dot")
+@click.command(epilog="Example: gitmesh graph gitea --format dot > gitea.dot")
 @click.argument("assignment", metavar="[NAME[@NODE]]", required=False, shell_complete=assignments)
 @repo_option
 @make_format_option("mermaid", "dot", "svg", "json", help_="Output format. The svg format requires Graphviz.")

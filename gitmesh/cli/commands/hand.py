@@ -17,7 +17,7 @@ from gitmesh.cli.pr_option import pr_option
 @click.command(
     # Click's error would repeat an unknown argument, which may be the secret.
     context_settings={"allow_extra_args": True, "ignore_unknown_options": True},
-    epilog="Example: gitmesh hand gitea@athens.smtp --file password.txt",
+    epilog="Example: gitmesh hand gitea.smtp --file password.txt",
 )
 @click.argument("name", shell_complete=completers.handed_secrets)
 @click.option(

@@ -15,7 +15,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
 
 
-@click.command(epilog="Example: gitmesh move gitea@athens delphi")
+@click.command(epilog="Example: gitmesh move gitea delphi")
 @click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
 @click.argument("to", metavar="NODE|NEW-NAME", shell_complete=completers.nodes)
 @pr_option

@@ -13,7 +13,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
 
 
-@click.command(epilog="Example: gitmesh pin gitea@athens database postgres@sparta")
+@click.command(epilog="Example: gitmesh pin gitea database postgres@sparta")
 @click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments)
 @click.argument("requirement", shell_complete=completers.pinnable_requirements)
 @click.argument("provider", required=False, shell_complete=completers.providers)

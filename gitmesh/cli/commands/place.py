@@ -16,7 +16,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
 
 
-@click.command(epilog="Example: gitmesh place gitea@athens data /mnt/disk2/gitea")
+@click.command(epilog="Example: gitmesh place gitea data /mnt/disk2/gitea")
 @click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments)
 @click.argument("requirement", shell_complete=completers.placeable_requirements)
 @click.argument("where", metavar="PATH|NUMBER", required=False)

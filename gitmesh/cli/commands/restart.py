@@ -16,7 +16,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 
 
-@click.command(epilog="Example: gitmesh restart gitea@athens")
+@click.command(epilog="Example: gitmesh restart gitea")
 @assignment_options
 @format_option
 def restart(

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from gitmesh.trust.secret import Secret
 
 
-@click.command(epilog="Example: gitmesh reveal gitea@athens.admin --now")
+@click.command(epilog="Example: gitmesh reveal gitea.admin --now")
 @click.argument("name", shell_complete=completers.secrets)
 @click.option(
     "--now",

@@ -14,7 +14,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
 
 
-@click.command(epilog="Example: gitmesh rotate gitea@athens.database")
+@click.command(epilog="Example: gitmesh rotate gitea.database")
 @click.argument("names", nargs=-1, metavar="[SECRET]...", shell_complete=completers.secrets)
 @click.option(
     "--all-of", metavar="PROVIDER", help="Rotate every login at this provider, such as postgres@sparta."
