@@ -23,7 +23,7 @@ from gitmesh.repo.yaml.edit import drop, put
 from gitmesh.repo.yaml.strict import strictly_equal
 
 _Keys = tuple[str, ...]
-_ASSIGNMENT_MAPS = ("values", "pins", "place")
+_ASSIGNMENT_MAPS = ("values", "place")
 _ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants")
 _NODE_KEYS = ("labels", "ipv6")
 _MESH_KEYS = ("domain", "timezone", "behind-proxy")
@@ -45,13 +45,24 @@ def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignmen
     trial = _edited(result, _earlier_module(current, earlier, service.module))
     if service.module in changed_modules(result.mesh, trial.mesh):
         result = trial
-    for path, keys in _shared_settings(earlier.mesh, service):
+    added_pins = service.pins.keys() - earlier.mesh.assignments[service.id].pins.keys()
+    settings = list(_shared_settings(earlier.mesh, service))
+    settings += [(service.at.file, ("pins", name)) for name in sorted(added_pins)]
+    if result.resolve()[1]:  # a setting's effect on the service shows only once the mesh resolves
+        result = _restore_relevant(result, earlier, service.id, settings)
+    return _restore_relevant(result, earlier, service.id, settings)
+
+
+def _restore_relevant(
+    result: Checkout, earlier: Checkout, id_: str, settings: Iterable[tuple[str, _Keys]]
+) -> Checkout:
+    """Restore each setting, unless the service ignores it or the mesh has come to depend on it."""
+    for path, keys in settings:
         blob = earlier.files.get(path)
         if keys:
             blob = _restore_keys(path, result.files.get(path), blob, [keys])
         trial = _edited(result, {path: blob})
-        # A shared setting stays if this service ignores it, or if the mesh has come to depend on it.
-        if service_differs(result, trial, service.id) and (result.resolve()[1] or not trial.resolve()[1]):
+        if service_differs(result, trial, id_) and (result.resolve()[1] or not trial.resolve()[1]):
             result = trial
     return result
 
@@ -110,8 +121,8 @@ def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignmen
     for section in _ASSIGNMENT_MAPS:
         for blob in (new, old):
             entries.update((section, name) for name in _value_at(path, blob, [section]) or ())
-    # Pins follow a provider that has moved since.
-    entries -= {("pins", name) for name, by in was.pins.items() if by not in current.mesh.assignments}
+    # A pin that has followed its provider to another node stays.
+    entries |= {("pins", name) for name, by in was.pins.items() if by in current.mesh.assignments}
     restored = _restore_keys(path, new, old, sorted(entries))
     if restored == new:
         return {}

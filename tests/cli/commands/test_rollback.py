@@ -1,0 +1,194 @@
+"""`gitmesh rollback` against the history that a real controller deployed."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
+from gitmesh.core.model.mesh import Json
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.small_mesh import commit
+from tests.cli.test_json_schemas import validated_json
+from tests.world import DATABASE, World, git
+
+pytestmark = pytest.mark.integration
+GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
+WEB = "modules/web/module.yaml"
+WEB_MODULE = f"""\
+module: web
+requires:
+  data: {{host: directory, owner: '0:0', mode: '0700'}}
+  facts: {{mesh: facts}}
+containers:
+  web:
+    image: localhost/web:1@sha256:{"1" * 64}
+    env: {{TZ: '${{facts:timezone}}'}}
+    mounts: {{/data: data}}
+"""
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> World:
+    made = World.begin(tmp_path)
+    made.write(WEB, WEB_MODULE)
+    made.write("spreads/web.yaml", "module: web\nevery: true\nexcept: [delphi]\n")
+    deploy(made)
+    return made
+
+
+def deploy(world: World, *commands: str, secret: str | None = None) -> str:
+    """Run editing commands, deploy all changes in one commit, and return that commit."""
+    for each in commands:
+        done = CliRunner().invoke(cli, [*each.split(), f"--repo={world.mesh}"], input=secret)
+        assert done.exit_code == 0, (done.output, done.exception)
+    pushed = world.commit_push()
+    result = world.deploy(world.pass_time(60))
+    assert open_mesh(world.mesh).fetched().deployed_commit() == pushed, result.refusals
+    return pushed
+
+
+def roll_back(world: World, arguments: str = "gitea", code: int = 0) -> Json:
+    before = git(world.mesh, "diff")
+    done = gitmesh("rollback", *arguments.split(), "--format=json", "--repo", world.mesh)
+    assert done.exit_code == code, (done.output, done.exception)
+    assert code == 0 or git(world.mesh, "diff") == before
+    return validated_json("edited", done)
+
+
+def changed_since(world: World, revision: str) -> list[str]:
+    return git(world.mesh, "diff", "--name-only", revision).split()
+
+
+def replace_text(file: Path, old: str, new: str) -> None:
+    file.write_text(file.read_text().replace(old, new))
+
+
+@pytest.mark.parametrize("style", ["--no-ff", "--squash"])
+def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> None:
+    good = git(world.mesh, "rev-parse", "HEAD")
+    git(world.mesh, "switch", "-qc", "topic")
+    world.edit("assignments/sparta/postgres.yaml", ["values", "env.A"], "1")
+    for name in ("never-deployed.example.org", "bad.example.org"):
+        world.edit(GITEA, ["values", "web.name"], name)
+        commit(world.mesh)
+    git(world.mesh, "switch", "-q", "main")
+    git(world.mesh, "merge", style, "--no-commit", "topic")
+    deploy(world)
+    world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
+    world.write(MODULE, f"# reviewed\n{(world.mesh / MODULE).read_text()}")
+    deploy(world)
+    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": []}
+    assert changed_since(world, good) == ["assignments/sparta/postgres.yaml", "mesh.yaml", MODULE]
+    deploy(world)
+
+
+def test_repeating_never_returns_to_the_bad_version_unasked(world: World) -> None:
+    first = git(world.mesh, "rev-parse", "HEAD")
+    good, bad = (deploy(world, f"set gitea@athens env.A {each}") for each in "12")
+    for _ in range(2):
+        roll_back(world)
+        assert not changed_since(world, good)
+    deploy(world)
+    roll_back(world, code=2)
+    assert roll_back(world, "gitea --yes")["rollback"]["to"] == bad
+    deploy(world)
+    roll_back(world, f"gitea --to {first}")
+    assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
+
+
+@pytest.mark.parametrize(
+    ("path", "keys"),
+    [
+        (WEB, ["containers", "web", "env", "A"]),
+        ("mesh.yaml", ["timezone"]),
+        ("spreads/web.yaml", ["values", "env.A"]),
+        ("values/web.yaml", ["mesh", "env.A"]),
+    ],
+)
+def test_a_shared_file_needs_confirmation(world: World, path: str, keys: list[str]) -> None:
+    (world.mesh / path).parent.mkdir(exist_ok=True)
+    (world.mesh / path).touch()
+    world.edit(path, keys, "Asia/Tokyo")
+    deploy(world)
+    roll_back(world, "web@athens", code=2)
+    assert roll_back(world, "web@athens --yes")["rollback"]["others"] == ["web@sparta"]
+    assert not changed_since(world, "HEAD~")
+
+
+def test_a_service_rejoins_its_spread(world: World) -> None:
+    deploy(world, "set web@athens env.A 1")
+    roll_back(world, "web@athens")
+    assert not changed_since(world, "HEAD~")
+
+
+def test_a_catalogue_returns_with_its_pin(world: World) -> None:
+    source = world.folder / "catalogue"
+    shutil.move(world.mesh / "modules/web", source / "modules/web")
+    replace_text(source / WEB, "TZ", "LOCAL_TZ")
+    commit(source)
+    good = deploy(world, f"catalogue vendor ours {source.as_uri()} --yes")
+    replace_text(source / WEB, "TZ", "ZONE")
+    commit(source)
+    deploy(world, "catalogue update ours --yes")
+    roll_back(world, "web@athens --yes")
+    assert not changed_since(world, good)
+
+
+def test_migrated_data_needs_a_restore(world: World) -> None:
+    replace_text(world.mesh / MODULE, "28.4.0-rootless@sha256:1", "28.4.1-rootless@sha256:2")
+    deploy(world)
+    roll_back(world)
+    replace_text(world.mesh / MODULE, "28.4.0-rootless@sha256:1", "28.5.0-rootless@sha256:3")
+    replace_text(world.mesh / WEB, "web:1@sha256:1", "web:2@sha256:2")
+    deploy(world)
+    assert roll_back(world, "gitea --yes", code=3)["error"]["command"].startswith("gitmesh restore gitea@")
+    warnings = roll_back(world, "web@athens --yes")["rollback"]["warnings"]
+    assert any("gitmesh restore web@athens" in each for each in warnings)
+    deploy(world, "assign gitea athens --moved data --moved config --moved database", "rollback gitea --yes")
+
+
+def test_additions_and_moves_are_not_undone(world: World) -> None:
+    roll_back(world, code=3)
+    deploy(world, "set gitea@athens env.A 1")
+    deploy(world, "move gitea@athens delphi", "place web@sparta data /srv/web")
+    assert roll_back(world, "gitea --yes", code=3)["error"]["command"] == "gitmesh move gitea@delphi athens"
+    roll_back(world, "web@sparta --yes", code=3)
+
+
+@pytest.mark.parametrize(
+    ("later", "warnings"),
+    [("stop gitea", 0), (f"rotate {DATABASE}", 1), ("set gitea@athens env.KEY --secret", 1)],
+)
+def test_stops_and_secrets_stay(world: World, later: str, warnings: int) -> None:
+    deploy(world, "set gitea@athens env.KEY --secret", secret="the-first-value")
+    deploy(world, "set gitea@athens env.A 1")
+    deploy(world, later, secret="the-second-value")
+    assert len(roll_back(world, "gitea --yes")["rollback"]["warnings"]) == warnings
+    assignment = open_mesh(world.mesh).mesh.assignments["gitea@athens"]
+    assert "env.A" not in assignment.values
+    assert assignment.stopped == later.startswith("stop")
+    assert changed_since(world, "HEAD") == [GITEA]
+
+
+def test_undeployed_edits_are_undone_only_once_committed(world: World) -> None:
+    good = deploy(world, "set gitea@athens env.A 1")
+    world.edit(GITEA, ["values", "misspelt"], "2")
+    roll_back(world, "gitea --yes", code=1)
+    world.commit_push()
+    roll_back(world, code=2)
+    roll_back(world, "gitea --yes")
+    assert not changed_since(world, good)
+
+
+def test_a_stale_clone_does_not_undo_the_wrong_change(world: World) -> None:
+    good, _ = (deploy(world, f"set gitea@athens env.A {each}") for each in "12")
+    git(world.mesh, "reset", "--hard", good)
+    for branch in ("main", "deploy"):
+        git(world.mesh, "update-ref", f"refs/remotes/origin/{branch}", f"origin/{branch}~")
+    git(world.mesh, *roll_back(world, code=1)["error"]["command"].split()[1:])
+    assert roll_back(world)["rollback"]["to"] == good
