@@ -64,10 +64,8 @@ class RolloutProgress(Struct, frozen=True):
         return [
             repairs.get(blocker.reason, Hint(f"gitmesh logs {blocker.subject}")),
             Hint(
-                f"git log --oneline -5 -- modules/{self.module} '*/{self.module}.yaml'", remark="find COMMIT"
-            ),
-            Hint(
-                "git revert COMMIT && git push", remark="a revert applies at once; a fix restarts at stage 1"
+                f"gitmesh rollback {self.module}@{node} --sync",
+                remark="a rollback applies at once; a fix restarts at stage 1",
             ),
         ]
 

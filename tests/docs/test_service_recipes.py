@@ -194,7 +194,7 @@ RECIPE_CHECKS: dict[str, Callable[[RecipeRunner], None]] = {
     "Restore a directory": check_fresh_start,
     "Adopt running containers": check_adopted,
     "Pause a node for maintenance": check_paused,
-    "Revert a change": check_reverted,
+    "Roll back a service": check_reverted,
     "Move a service to another node": check_moved,
     "Upgrade PostgreSQL manually": check_upgraded,
     "Reindex PostgreSQL after a base image change": check_reindexed,
@@ -233,7 +233,7 @@ WITH_SERVER = ("Restore a database", "Reindex PostgreSQL")
     ],
 )
 def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> None:
-    if title == "Revert a change":
+    if title == "Roll back a service":
         house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
         house.world.commit_push("another name")
         house.run(AS_THE_HOOK)

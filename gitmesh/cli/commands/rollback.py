@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
 
 @click.command(epilog="Example: gitmesh rollback gitea --sync")
-@click.argument("service", metavar="NAME[@NODE]", shell_complete=completers.assignments)
+@click.argument("service", metavar="NAME[@NODE]", shell_complete=completers.services)
 @click.option(
     "--to",
     metavar="COMMIT",
     shell_complete=completers.revisions,
     help="Return to the service's configuration at this commit.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask, even if other services or data are affected.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask, even if other services or data are affected.")
 @pr_option
 @repo_option
 @format_option

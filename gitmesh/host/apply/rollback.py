@@ -535,7 +535,7 @@ def _manual_rollback_remarks(
         if last and last.digest != running.digest and (why := rollback_obstacle(last.spec, running.spec)):
             yield (
                 f"{id_}: no automatic rollback, because {why}. To roll back, restore a backup if the data "
-                "has changed, then run `git revert COMMIT` and `gitmesh check`, and push"
+                f"has changed; otherwise run `gitmesh rollback {id_} --sync` in your clone"
             )
 
 

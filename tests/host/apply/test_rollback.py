@@ -388,7 +388,7 @@ def test_failed_image_change_asks_for_manual_rollback(node: RollbackNode) -> Non
     upgraded = with_container(SECOND, "app@athens", "web", image="docker.io/app:2@sha256:9")
     for now in (100, 160, 220):
         (remark,) = node.settle(3, upgraded, now).remarks
-        assert remark.startswith("app@athens: ") and "git revert" in remark
+        assert remark.startswith("app@athens: ") and "gitmesh rollback app@athens" in remark
     node.runtime.broken.clear()
     assert not node.settle(4, FIRST, 300).remarks
 
