@@ -65,7 +65,7 @@ def _stop_error(refusal: Refusal) -> RefusedError:
 
 
 def plan_resume(checkout: Checkout, names: Sequence[str]) -> ResumePlan:
-    """Plan to resume the services or nodes `names`. Raises RefusedError if a needed provider stays stopped."""
+    """Plan to resume the services or nodes `names`. Raises RefusedError if they need a stopped one."""
     changes: dict[str, bytes | None] = {}
     assignments = []
     for name in names:

@@ -56,7 +56,7 @@ def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator
     rows = []
     for name, each in report.sets.items():
         last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
-        due = in_utc(max(each.due, now)) if each.due else "before upgrades"
+        due = in_utc(max(each.due, now)) if each.due else "not scheduled"
         rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
     yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
     for line in _uncovered_lines(report):

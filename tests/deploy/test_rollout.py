@@ -353,3 +353,29 @@ def test_held_provider_drops_a_removed_consumer(world):
     world.commit_push()
     assert not consumers()
     assert RunState.HELD in [each.way for each in world.pull("sparta").stands]
+
+
+@pytest.mark.rule("G18")
+def test_stop_is_never_held_and_does_not_release_a_change(world: World) -> None:
+    def deploy(**stopped: bool) -> None:
+        for node, value in stopped.items():
+            world.edit(f"assignments/{node}/web.yaml", ["stopped"], value)
+        world.commit_push()
+        world.deploy()
+        world.round()
+
+    greet(world, "suspect")
+    deploy()
+    deploy(athens=True, sparta=True)
+    assert not (world.root("sparta") / "var/lib/gitmesh/files/web@sparta").exists()
+    world.round(world.pass_time(700))
+    deploy(sparta=False)
+    assert greeting(world, "sparta") == "GREETING=hello"
+
+
+@pytest.mark.rule("G18")
+def test_new_rollout_skips_a_stopped_canary(world: World) -> None:
+    world.edit("assignments/athens/web.yaml", ["stopped"], True)
+    greet(world, "welcome")
+    world.commit_push()
+    assert world.deploy().rollout is None

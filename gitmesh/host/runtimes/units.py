@@ -205,7 +205,7 @@ def resource_units(owner: MeshOwner, assignment: str, container: FilledContainer
 
 def is_volume_unit(path: str) -> bool:
     """Return whether `path` defines a volume. Removing that file deletes the volume."""
-    return path.endswith((".volume.volume", ".volume-volume.service"))
+    return path.endswith(".volume-volume.service")
 
 
 def volume_name(owner: MeshOwner, assignment: str, location: str) -> str:

@@ -212,3 +212,19 @@ def test_a_kill_at_each_durable_step_leaves_data_and_points_intact(notes: World)
         assert not (root / SCRATCH).exists() and not notes.pull("athens").conditions
     assert reasons == {Reason.BACKUP_FAILED}
     assert "point" in run_on(notes, "athens", "--verify")
+
+
+@pytest.mark.real
+@pytest.mark.rule("G18")
+def test_stopped_service_gets_one_last_point_and_misses_none(notes: World) -> None:
+    notes.pull("athens")
+    for command, counts in (("stop", (1, 2, 2)), ("resume", (2, 3))):
+        notes.pass_time(600)
+        gitmesh(notes, command, "notes")
+        deploy(notes)
+        notes.pull("delphi")
+        for count in counts:
+            pulled = notes.pull("athens")
+            assert (len(pulled.backups.report.sets[APP].points), pulled.conditions) == (count, [])
+            notes.pass_time(DAY + 7200)
+    assert (notes.root("athens") / DATA / "note").read_text() == "first"

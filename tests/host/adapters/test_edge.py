@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from gitmesh.assets import asset
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
+from gitmesh.core.model.route import SERVICE_STOPPED
 from gitmesh.host.adapters.base import Backend, Consumer, NotReadyError, RejectedError
 from gitmesh.host.adapters.edge import CaddyEdge
 from gitmesh.host.adapters.edge_routes import route_owners, with_routes
@@ -530,3 +531,13 @@ def test_own_server_keeps_the_address_that_its_module_chose() -> None:
     assert routed["apps"]["http"]["servers"] == {
         "gitmesh": {"listen": ["127.0.0.13:443"], "routes": [{"@id": "gitmesh-site", "terminal": True}]}
     }
+
+
+@pytest.mark.real
+def test_route_of_a_stopped_service_responds_with_503(alone: EdgeBench) -> None:
+    running = alone.consumer()
+    stopped = replace(running, asks={**running.asks, SERVICE_STOPPED: True})
+    for consumer, status in ((stopped, 503), (running, 200)):
+        alone.adapter.ensure(alone.backend, consumer, None)
+        alone.adapter.confirm(alone.backend, consumer, None)
+        assert alone.fetched(str(consumer.asks["name"]))[0] == status

@@ -12,12 +12,20 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration, JobSpec, PublishSpec
+from gitmesh.core.model.declaration import (
+    AssignmentSpec,
+    ContainerSpec,
+    Declaration,
+    JobSpec,
+    MountSpec,
+    PublishSpec,
+)
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.runtimes.units import UNITS
 from tests.host.runtimes.booted.benches import PodmanBench
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box, text
 from tests.host.runtimes.booted.test_health_rollback import SERVE, Machine
+from tests.lab.machine import GENERATOR
 from tests.lab.quadlet import quadlet
 from tests.real import require
 
@@ -506,6 +514,34 @@ def test_stop_signal_survives_the_switch_to_quadlet(
     sh(machine, f"systemctl restart {UNIT} && journalctl --sync")
     assert "by its own signal" in sh(machine, "journalctl --output=cat CONTAINER_NAME=hellas.web.web")
     assert container(machine) not in ("", before)
+
+
+@pytest.mark.rule("G18")
+@pytest.mark.parametrize("runtime", ["podman", "quadlet"])
+def test_declared_stop_survives_a_reboot_and_keeps_the_volume(machine: Machine, runtime: str) -> None:
+    if not (machine.bench.root / GENERATOR).exists():
+        machine.bench.booted.add_quadlet(quadlet())
+    machine.bench.runtime = runtime
+    jobs = {"backup": JobSpec("daily", "in", "web", box(machine.bench.image, command=("true",)))}
+    running = declared(machine, jobs, mounts={"/cache": MountSpec("volume:web_athens-cache", kind="volume")})
+    stopped = replace(running, assignments={WEB: replace(running.assignments[WEB], stopped=True)})
+    active = "systemctl list-units --state=active,activating --no-legend 'hellas.web.web.*' 'hellas.*.timer'"
+    machine.until("works", running)
+    sh(machine, f"podman exec hellas.web.web touch /cache/{runtime}")
+
+    assert not machine.settle(stopped)["conditions"]
+    assert (container(machine), sh(machine, active)) == ("", "")
+    machine.bench.booted.reboot()
+    assert (container(machine), sh(machine, active)) == ("", "")
+    assert not machine.settle()["conditions"] and not container(machine)
+
+    machine.until("works", running)
+    assert sh(machine, "podman exec hellas.web.web ls /cache") == runtime
+    assert "hellas.web.backup.job.timer" in sh(machine, active)
+
+    machine.settle(stopped)
+    machine.settle(replace(stopped, assignments={}))
+    assert "hellas.web.cache.volume" not in sh(machine, "podman volume ls --quiet")
 
 
 @pytest.mark.rule("G13")
