@@ -328,7 +328,7 @@ def test_absent_canary_stops_the_rollout_until_it_loses_its_label(tmp_path):
     world.pull("b")
     assert blockers(world) == {"web": {"b": Reason.NODE_PAUSED}}
     (stopped,) = unfinished_rollouts(world.deploy(), world.now)
-    assert any(each.command.startswith("git revert") for each in stopped.hints)
+    assert "gitmesh rollback web@b --sync" in [each.command for each in stopped.hints]
     world.edit("nodes/b.yaml", ["labels"], [])
     assert blockers(world) == {}
 

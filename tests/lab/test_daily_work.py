@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests.lab.everyday_changes import check_everyday_changes, publish_patch
 from tests.lab.lab import Lab
 from tests.lab.test_quick_start import (
     LAPTOP,
@@ -92,7 +93,7 @@ def test_crash_loop_is_rolled_back(booted: Lab, timed: Timed) -> None:
     timed("sync of a crash loop", f"! ({SYNC})")
     assert [each["reason"] for each in last_sync(booted)["status"]["causes"]] == ["rolled-back"]
     assert "restart counter is at 3" in booted[SERVER].shell("journalctl --unit example.gitea.gitea")
-    run(booted, f"curl -fsS https://{SITE}/api/healthz && git revert --no-edit HEAD && {SYNC}")
+    run(booted, f"curl -fsS https://{SITE}/api/healthz && gitmesh rollback gitea --sync")
 
 
 def test_image_update_fails_no_request(booted: Lab) -> None:
@@ -101,13 +102,9 @@ def test_image_update_fails_no_request(booted: Lab) -> None:
     run(booted, f"git add -A && git commit -qm 'Add a node' && {SYNC}")
     run(booted, f"gitmesh add gitea --node {SECOND} --yes")
     old = gitea_image(booted)
-    tag = old.partition("@")[0].replace("28.4.0", "28.4.1")
-    booted[SERVER].shell(
-        f"podman create --name new {old} && podman commit -q --change LABEL=new=1 new {tag} && podman rm new "
-        f"&& podman push -q --digestfile ~/digest {tag} && podman rmi {tag}"
-    )
-    digest = booted[SERVER].shell("cat ~/digest")
-    run(booted, f"sed -i 's|{old}|{tag}@{digest}|' {MODULE} && git commit -qam 'Update Gitea'")
+    new = publish_patch(booted[SERVER], old, "28.4.1-rootless")
+    digest = new.partition("@")[2]
+    run(booted, f"sed -i 's|{old}|{new}|' {MODULE} && git commit -qam 'Update Gitea'")
     run(booted, f"python3 {_LOAD} '{SYNC}' https://{SITE}/ https://{SECOND_SITE}/ > ~/codes.json")
     assert last_sync(booted)["result"] == "healthy"
     for node in (SERVER, SECOND):
@@ -135,3 +132,11 @@ def test_unreachable_node_blocks_nobody_and_catches_up_at_boot(booted: Lab) -> N
     assert run(booted, greeting.format(SECOND)) == "again\n"
     follow_ups = "systemctl list-units --no-legend gitmesh-follow-up-*"
     booted[SECOND].shell(f"timeout 100 sh -c 'while {follow_ups} | grep .; do sleep 1; done'")
+
+
+def test_each_everyday_change_takes_one_command(booted: Lab, timed: Timed) -> None:
+    # The second Gitea will move to the first one's directories.
+    run(booted, f"gitmesh remove gitea@{SERVER} --sync")
+    orphans = " ".join(re.findall(r"(?m)^o\d+", run(booted, "git fetch -q && gitmesh purge")))
+    run(booted, f"gitmesh purge {orphans} --sync && gitmesh purge {orphans} --done --sync")
+    check_everyday_changes(booted, lambda line: timed(line, line))

@@ -9,6 +9,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import cycle
 
 import pytest
 
@@ -16,6 +17,7 @@ from gitmesh.forge.client import ForgeError
 from tests.forge.actions_runner import ActionsRunner
 from tests.forge.gitea_server import SETUP_SCOPES, GiteaServer, running_gitea, wait_for
 from tests.lab.enclosure import in_network_of
+from tests.lab.everyday_changes import check_everyday_changes
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
 from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
@@ -113,3 +115,16 @@ def test_good_pull_request_runs_and_shows_its_status(scene: Scene, record_proper
     record_property("merge_to_success_seconds", time.monotonic() - began)
     assert "example.gitea." in scene.lab[SECOND].shell("podman ps --format '{{.Names}}'")
     scene.run("gitmesh audit")
+
+
+def test_each_everyday_change_takes_one_command_and_a_merge(scene: Scene) -> None:
+    styles = cycle(("merge", "squash"))
+
+    def change(line: str) -> None:
+        number = scene.propose(f"{line}; test $? = 75")
+        assert "gitea@" in scene.gitea.api("GET", f"/repos/{REPOSITORY}/pulls/{number}")["body"]
+        # Nothing pulls the merge, so the next command starts in a stale clone.
+        scene.gitea.merge(REPOSITORY, number, next(styles))
+        scene.run("gitmesh sync")  # only to avoid waiting for the timers
+
+    check_everyday_changes(scene.lab, change)

@@ -69,6 +69,6 @@ def _print_plan(planned: Rollback) -> None:
 
     change = planned.change
     click.echo(safe(f"{planned.service} returns to its configuration at {planned.description}"))
-    click.echo(as_text(change.plan, change.base.where, verbose=False))
+    click.echo(as_text(change.plan, "", verbose=False))
     if change.warnings:
         print_warnings(change.warnings, change.head.files)
