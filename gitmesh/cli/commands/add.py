@@ -23,6 +23,7 @@ from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive, read_secret_input
 from gitmesh.cli.output.screen import stdout_screen
+from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.report.plan import as_summary
 from gitmesh.report.safe import safe
@@ -42,6 +43,7 @@ from gitmesh.trust.secret import Secret
 @click.option(
     "--no-password", is_flag=True, help="Do not print the initial password. Use this if the output is logged."
 )
+@implied_sync_option
 @click.option("--pr", is_flag=True, help="Open a pull request even if main is not protected.")
 @repo_option
 @format_option
