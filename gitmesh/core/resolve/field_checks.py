@@ -13,16 +13,16 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 def check_readable(draft: ResolutionDraft) -> list[Refusal]:
     """Return the refusals from reading the asks and fields of all module requirements (A4, A9, B5).
 
-    Most are equally readable for all assignments of a module that share a provider, so they are read only for
-    the first. In a large mesh, that leaves a tenth of the reads.
+    Most are equally readable for all assignments of a module that share a provider and set the same keys
+    under `values`, so they are read only for the first.
     """
     refusals: list[Refusal] = []
-    left: dict[tuple[str, str, str, bool], list[str]] = {}
+    left: dict[tuple[str, str, str, bool, tuple[str, ...]], list[str]] = {}
     for (assignment, name), binding in draft.bindings.items():
         if binding.requirement.kind is not ProviderKind.MODULE:
             continue
         own_node = draft.mesh.assignments[binding.by].node == binding.consumer.node
-        alike = (binding.consumer.module, name, binding.by, own_node)
+        alike = (binding.consumer.module, name, binding.by, own_node, tuple(binding.consumer.values))
         if alike in left:
             for each in left[alike]:
                 _try_read(draft.reader, assignment, name, each, refusals)
@@ -56,10 +56,13 @@ def _try_read(
 
 
 def _is_assignment_independent(binding: Binding, part: str) -> bool:
-    """Return whether one successful read of `part` holds for every assignment of the module.
+    """Return whether one successful read of `part` holds for every assignment that sets the same keys.
 
-    That is true of literal asks, and of all fields, which can depend only on the consumer's name.
+    That is true of literal and unset asks, and of all fields, which can depend only on the consumer's name.
     """
     ask = binding.contract.asks.get(part)
-    tree = binding.requirement.asks.get(part)
-    return ask is None or not (ask.from_operator or tree_references(tree))
+    if ask is None:
+        return True
+    if ask.from_operator:
+        return f"{binding.requirement.name}.{part}" not in binding.consumer.values
+    return not tree_references(binding.requirement.asks.get(part))

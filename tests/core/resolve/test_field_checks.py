@@ -62,12 +62,13 @@ def test_field_check_matches_exhaustive_check(case: str) -> None:
 
 
 @pytest.mark.rule("B10")
-def test_node_and_parameter_errors_are_reported_per_consumer() -> None:
+@pytest.mark.parametrize("valid", ["store.name: short", ""])
+def test_node_and_parameter_errors_are_reported_per_consumer(valid: str) -> None:
     files = {
         "mesh.yaml": "mesh: hellas\nid: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10\n"
         "origin: ssh://git@git.example.org/hellas.git\nmailbox: ssh://git@git.example.org/mail.git\n",
         "contracts/store.yaml": "contract: store\nabout: A place.\n"
-        "asks:\n  name: {type: string, maxLength: 5, from: operator}\nfields:\n"
+        "asks:\n  name: {type: string, maxLength: 5, from: operator, default: a}\nfields:\n"
         "  place: {type: string}\n  who: {type: string}\n",
         "modules/far/module.yaml": SERVED,
         "assignments/athens/far.yaml": "",
@@ -75,8 +76,8 @@ def test_node_and_parameter_errors_are_reported_per_consumer() -> None:
     }
     for number, node in enumerate(("athens", "delphi", "sparta")):
         files[f"nodes/{node}.yaml"] = f"address: 10.7.0.{number + 1}\n"
-        name = "far too long" if node == "sparta" else "short"
-        files[f"assignments/{node}/near.yaml"] = f"values: {{store.name: {name}}}\n"
+        values = "store.name: far too long" if node == "sparta" else valid
+        files[f"assignments/{node}/near.yaml"] = f"values: {{{values}}}\n"
     mesh, refusals = load({name: text.encode() for name, text in files.items()})
     assert refusals == []
     resolution = resolve(mesh, record_of(HERE))
