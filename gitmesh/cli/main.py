@@ -216,12 +216,10 @@ class Commands(click.Group):
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the default help, which lists only the everyday commands."""
         self.format_usage(ctx, formatter)
-        formatter.write_text(self.get_short_help_str(sys.maxsize))
-        formatter.write_paragraph()
+        formatter.write(f"{self.get_short_help_str(sys.maxsize)}\n\n")
         with formatter.indentation():
             formatter.write_dl(list(EVERYDAY.items()))
-        formatter.write_paragraph()
-        formatter.write_text("Run `gitmesh help COMMAND` for details, or `gitmesh help --all` for the rest.")
+        formatter.write("\nRun `gitmesh help COMMAND` for details, or `gitmesh help --all` for the rest.\n")
 
     def get_full_help(self, ctx: click.Context) -> str:
         """Return the help with every command, the global options and the exit codes."""
