@@ -42,7 +42,7 @@ credentials_option = click.option(
 )
 
 verbose_option = click.option(
-    "--verbose", is_flag=True, help="List everything instead of summarising long output."
+    "--verbose", is_flag=True, help="Show internal details, and do not summarise long output."
 )
 
 restored_option = click.option(

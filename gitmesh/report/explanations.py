@@ -20,10 +20,11 @@ _WHY_UNUSED = {
 
 
 def as_text(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: str) -> str:
-    """Render one block per requirement, then the refusals and the record that was used."""
+    """Render one block per requirement, then the refusals and any note on the `record`."""
     blocks = ["\n".join(map(safe, _requirement_lines(each))) for each in rows]
     refused = [safe(f"refused[{each.code.value}]: {each.subject}: {each.message}") for each in refusals]
-    return "\n\n".join([*blocks, *refused, safe(f"record: {record}")]) + "\n"
+    notes = [safe(f"record: {record}")] if record else []
+    return "\n\n".join([*blocks, *refused, *notes] or ["no requirements"]) + "\n"
 
 
 def _requirement_lines(row: Explanation) -> Iterator[str]:

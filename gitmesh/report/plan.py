@@ -157,7 +157,8 @@ def _node_items(plan: MeshPlan, node: str) -> Iterator[OutlineItem]:
 
 
 def _describe_step(step: Step) -> str:
-    why = f" ({', '.join(step.why)})" if step.why else ""
+    reasons = ("its parameters changed" if each == "asks" else each for each in step.why)
+    why = f" ({', '.join(reasons)})" if step.why else ""
     return f"{step.verb.value} {step.subject}{why}"
 
 
@@ -206,9 +207,11 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
 
 
 def as_text(plan: MeshPlan, record: str, *, verbose: bool = True) -> str:
-    """Render the plan as indented lines, followed by the record that it is based on."""
+    """Render the plan as indented lines, followed by any note on its `record`."""
     lines = [line for each in outline(plan, verbose=verbose) for line in _indented_lines(each, 0)]
-    return "\n".join([*lines, f"record: {safe(record)}"]) + "\n"
+    if record:
+        lines.append(f"record: {safe(record)}")
+    return "\n".join(lines) + "\n"
 
 
 def as_summary(plan: MeshPlan) -> str:
@@ -270,7 +273,8 @@ def as_tree(plan: MeshPlan, record: str, width: int, *, verbose: bool = True) ->
         for branch in each.below:
             grow(tree, branch, _line_colour(branch.line))
         console.print(tree)
-    console.print(Text(f"record: {safe(record)}", "dim"))
+    if record:
+        console.print(Text(f"record: {safe(record)}", "dim"))
     return buffer.getvalue()
 
 

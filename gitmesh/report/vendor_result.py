@@ -44,7 +44,7 @@ def heading(update: VendorResult) -> str:
 
 def as_text(update: VendorResult) -> str:
     """Render the diff, the heading and the plan."""
-    planned = "" if update.planned is None else f"\n{plan.as_text(update.planned, update.record)}"
+    planned = "" if update.planned is None else f"\n{plan.as_text(update.planned, '')}"
     return (
         "\n".join((*map(safe, update.diff), *_omitted_lines_note(update), safe(heading(update))))
         + "\n"
@@ -65,7 +65,7 @@ def as_markdown(update: VendorResult, refusals: Sequence[Refusal], files: Mappin
         *_omitted_lines_note(update),
         "",
     ]
-    planned = "" if update.planned is None else f"\n{plan.as_markdown(update.planned, update.record)}"
+    planned = "" if update.planned is None else f"\n{plan.as_markdown(update.planned, '')}"
     return "\n".join(lines) + planned + markdown.render(refusals, files)
 
 

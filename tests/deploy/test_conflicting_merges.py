@@ -99,7 +99,7 @@ def test_plan_defaults_to_the_deployed_commit(world: World) -> None:
     git(world.mesh, "merge", "-q", "one", "-m", "one")
     world.commit_push("merged, and not deployed")
     git(world.mesh, "fetch", "-q", "origin")
-    planned = run(world, "plan")
+    planned = run(world, "plan", "--verbose")
     assert "miniflux@sparta: new" in planned.output and "record: origin/deploy at " in planned.output
     assert f'"base": "{source}"' in run(world, "plan", "--format", "json").output
     world.deploy(world.pass_time(DAY))

@@ -47,6 +47,8 @@ class Checkout(Struct, frozen=True, dict=True):
     fetch_failed: bool = False
     """Whether `fetched` could not reach origin, so that `record` may be outdated."""
     cache: Cache = field(default_factory=Cache)
+    may_lack_record: bool = False
+    """Whether origin may have a record that this clone has never fetched."""
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """Return the resolution, and the refusals from both loading and resolving."""
@@ -60,6 +62,10 @@ class Checkout(Struct, frozen=True, dict=True):
         # If mesh.yaml is invalid, its default release, domain and choices would cause spurious refusals.
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
         return resolution, sort_refusals([*self.refused, *found])
+
+    def record_note(self, *, verbose: bool = False) -> str:
+        """Return `where` if it qualifies a command's result or `verbose` is set, otherwise ""."""
+        return self.where if verbose or self.fetch_failed or self.may_lack_record or self.on_branch else ""
 
     def deployed_commit(self) -> str | None:
         """Return the deployed commit as last fetched, or None before the first deploy."""
@@ -76,7 +82,7 @@ class Checkout(Struct, frozen=True, dict=True):
         if not fetch_deployed(folder, mesh.branch):
             return replace(self, where=self.where + failure_note, fetch_failed=True)
         record, where = last_record(folder, mesh.branch, mesh.id)
-        return replace(self, record=record, where=where)
+        return replace(self, record=record, where=where, may_lack_record=False)
 
     def require_settings(self) -> Checkout:
         """Return this checkout, or raise CommandError if mesh.yaml is invalid."""
@@ -138,8 +144,7 @@ def open_mesh(
     mesh, refused = load(tree.files, cache, tree.refusals)
     cache.keep()
     record, where = last_record(folder, mesh.branch, mesh.id)
-    if record is EMPTY:
-        where += _missing_record_note(folder, mesh, tree.files)
+    missing_note = _missing_record_note(folder, mesh, tree.files) if record is EMPTY else ""
     if revision is None and not staged:
         unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
         refused = [*refused, *map(unmerged_refusal, unmerged_files(folder, unmarked))]
@@ -151,7 +156,8 @@ def open_mesh(
         mesh=mesh,
         refused=refusals,
         record=record,
-        where=where,
+        where=where + missing_note,
+        may_lack_record=bool(missing_note),
         warnings=tree.warnings,
         cache=cache,
     )

@@ -65,7 +65,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, verbose: bool, 
     if refusals:
         click.echo(_render_refused(checkout, refusals, warnings, form, verbose), nl=False)
     else:
-        click.echo(_render_resolved(checkout, checked.resolution, warnings, form), nl=False)
+        click.echo(_render_resolved(checkout, checked.resolution, warnings, form, verbose), nl=False)
     if warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 
@@ -86,27 +86,28 @@ def _render_refused(
             result = as_json.refused_result(refusals, checkout.files, checkout.commit, checkout.where)
             return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
         case "github":
-            append_job_summary(_markdown_comment(checkout, refusals))
+            append_job_summary(_markdown_comment(checkout, refusals, verbose))
             return github.render(refusals, checkout.files)
         case "sarif":
             return sarif.render(refusals, checkout.files)
         case "markdown":
-            return _markdown_comment(checkout, refusals)
+            return _markdown_comment(checkout, refusals, verbose)
         case _:
             text = terminal.render(
                 refusals, checkout.files, colour=supports_colour(sys.stdout), verbose=verbose
             )
-            return f"{text}record: {checkout.where}\n"
+            return text + _record_line(checkout, verbose)
 
 
-def _markdown_comment(checkout: Checkout, refusals: tuple[Refusal, ...]) -> str:
+def _markdown_comment(checkout: Checkout, refusals: tuple[Refusal, ...], verbose: bool) -> str:
     from gitmesh.report import markdown
 
-    return f"{markdown.render(refusals, checkout.files)}\nRecord: {markdown.code(checkout.where)}\n"
+    note = checkout.record_note(verbose=verbose)
+    return markdown.render(refusals, checkout.files) + (f"\nRecord: {markdown.code(note)}\n" if note else "")
 
 
 def _render_resolved(
-    checkout: Checkout, resolution: Resolution, warnings: tuple[Refusal, ...], form: str
+    checkout: Checkout, resolution: Resolution, warnings: tuple[Refusal, ...], form: str, verbose: bool
 ) -> str:
     counts = {
         "assignments": len(resolution.mesh.assignments),
@@ -125,4 +126,9 @@ def _render_resolved(
         return sarif.render((), checkout.files)
     phrases = {name: f"{number} {name if number != 1 else name[:-1]}" for name, number in counts.items()}
     line = f"{phrases['assignments']} on {phrases['nodes']}, {phrases['requirements']}, {phrases['secrets']}"
-    return f"resolved: {line}\nrecord: {checkout.where}\n"
+    return f"resolved: {line}\n{_record_line(checkout, verbose)}"
+
+
+def _record_line(checkout: Checkout, verbose: bool) -> str:
+    note = checkout.record_note(verbose=verbose)
+    return f"record: {note}\n" if note else ""

@@ -74,7 +74,7 @@ def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
     if form == "json":
         click.echo(json.dumps(explanations.as_json(found, refusals, checkout.where)))
     else:
-        click.echo(explanations.as_text(found, refusals, checkout.where), nl=False)
+        click.echo(explanations.as_text(found, refusals, checkout.record_note()), nl=False)
 
 
 def _explain_code(code: str, form: str) -> None:
@@ -105,9 +105,10 @@ def _print_codes(form: str) -> None:
     if form == "json":
         click.echo(json.dumps({"v": 1, "codes": [_code_json(each.value) for each in Code]}))
         return
-    width = max(len(each.value) for each in Code)
-    for each in Code:
-        click.echo(f"{each.value:<{width}}  {pages.summary(each.value)}")
+    from gitmesh.cli.output.screen import stdout_screen
+
+    _, *lines = stdout_screen().table(("CODE", "SUMMARY"), [(each, pages.summary(each)) for each in Code])
+    click.echo("\n".join(lines))
 
 
 def _code_json(code: str) -> dict[str, str]:

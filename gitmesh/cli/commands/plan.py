@@ -73,18 +73,19 @@ def plan(
         click.echo(f"error: {refused.side} ({which}) does not resolve", err=True)
         sys.exit(3)
     old, new, planned = change.base, change.head, change.plan
+    record = new.record_note(verbose=verbose)
     match form:
         case "json":
             click.echo(json.dumps(plan_report.as_json(planned, old.commit, new.commit, old.where)))
         case "markdown":
-            click.echo(plan_report.as_markdown(planned, old.where, verbose=verbose), nl=False)
+            click.echo(plan_report.as_markdown(planned, record, verbose=verbose), nl=False)
         case _ if supports_colour(sys.stdout):
             click.echo(
-                plan_report.as_tree(planned, old.where, shutil.get_terminal_size().columns, verbose=verbose),
+                plan_report.as_tree(planned, record, shutil.get_terminal_size().columns, verbose=verbose),
                 nl=False,
             )
         case _:
-            click.echo(plan_report.as_text(planned, old.where, verbose=verbose), nl=False)
+            click.echo(plan_report.as_text(planned, record, verbose=verbose), nl=False)
     if change.warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 

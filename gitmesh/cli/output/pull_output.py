@@ -15,7 +15,7 @@ from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.pull.manual_pull import record_manual_pull
 from gitmesh.host.pull.metrics import metrics_file, write_metrics
-from gitmesh.host.pull.summaries import summarise_result
+from gitmesh.host.pull.summaries import summarise_result, without_change_counts
 from gitmesh.report.safe import safe
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationReason
 
@@ -103,7 +103,8 @@ def as_json(result: PullResult) -> str:
     )
 
 
-def as_text(complete: PullResult, *, verbose: bool = False) -> str:
+def as_text(pulled: PullResult, *, verbose: bool = False) -> str:
+    complete = pulled if verbose else without_change_counts(pulled)
     result = complete if verbose else summarise_result(complete)
     lines = [f"{result.node}: {_heading(complete)}"]
     if has_verification_code(result.stale, VerificationReason.ROLLBACK):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.frozen_text import parse_purged
 
 if TYPE_CHECKING:
+    from gitmesh.host.apply.phases import ApplyResult
     from gitmesh.host.pull.pull_result import PullResult
     from gitmesh.trust.documents import Report, ReportedWait
 
@@ -20,6 +21,26 @@ MAX_PRINTED, MAX_REPORTED = 10, 100
 """The number of entries per cause that are listed in full."""
 _NAME = re.compile(r"(?<!\S)\S*[0-9@_.:]\S*")
 _Entry = TypeVar("_Entry")
+
+
+def change_counts(outcome: ApplyResult) -> list[str]:
+    """Return a line for each kind of change to an assignment's files and containers."""
+    changes = {
+        "wrote": outcome.changed, "repaired": outcome.drifted, "removed": outcome.removed,
+        "started": outcome.started,
+    }  # fmt: skip
+    return [f"{outcome.assignment}: {verb} {len(each)}" for verb, each in changes.items() if each]
+
+
+def without_change_counts(result: PullResult) -> PullResult:
+    """Return `result` with one line per changed assignment in place of its `change_counts`."""
+    plain: dict[str, str] = {}
+    for outcome in result.outcomes:
+        verb = "repaired" if outcome.drifted else "updated"
+        if result.runs is not None and outcome.assignment not in result.runs and outcome.removed:
+            verb = "removed"
+        plain |= dict.fromkeys(change_counts(outcome), f"{outcome.assignment}: {verb}")
+    return replace(result, new=list(dict.fromkeys(plain.get(each, each) for each in result.new)))
 
 
 def summarise_result(result: PullResult) -> PullResult:

@@ -36,10 +36,7 @@ def check(folder: Path, *options: str) -> Result:
 
 def test_a_mesh_that_resolves(tmp_path: Path) -> None:
     done = check(write_mesh(tmp_path))
-    assert done.output == (
-        "resolved: 4 assignments on 3 nodes, 10 requirements, 3 secrets\n"
-        f"record: empty, because {tmp_path} is not a git repository\n"
-    )
+    assert done.output == ("resolved: 4 assignments on 3 nodes, 10 requirements, 3 secrets\n")
     assert done.exit_code == 0
 
 
@@ -74,7 +71,7 @@ def test_bare_repo_can_be_checked(tmp_path: Path) -> None:
     git(tmp_path, "clone", "-q", "--bare", "work", "bare.git")
     assert check(tmp_path / "bare.git", "--revision", "main").exit_code == 0
     fake_deploy_record(tmp_path / "bare.git", RECORD, "refs/heads/deploy")
-    done = check(tmp_path / "bare.git", "--revision", "main")
+    done = check(tmp_path / "bare.git", "--revision", "main", "--verbose")
     assert "record: deploy at " in done.output
 
 
@@ -129,7 +126,7 @@ def test_github_markdown_and_sarif_formats(tmp_path: Path) -> None:
     assert done.exit_code == 3
     done = check(tmp_path, "--format", "markdown")
     assert done.output.startswith("**gitmesh:** 1 refusal in 1 file; ")
-    assert done.output.endswith(f"\nRecord: `empty, because {tmp_path} is not a git repository`\n")
+    assert "Record:" not in done.output
     assert done.exit_code == 3
     done = check(tmp_path, "--format", "sarif")
     assert done.exit_code == 3
@@ -166,7 +163,8 @@ def test_deployed_provider_is_kept(tmp_path: Path) -> None:
     tip = fake_deploy_record(tmp_path, RECORD)
     done = check(tmp_path)
     assert done.exit_code == 0, done.output
-    assert f"record: origin/deploy at {tip[:12]}, as last fetched\n" in done.output
+    assert f"record: origin/deploy at {tip[:12]}, as last fetched\n" in check(tmp_path, "--verbose").output
+    assert tip[:12] not in done.output
 
 
 @pytest.mark.rule("B21")
@@ -181,7 +179,7 @@ def test_provider_in_use_cannot_be_removed(tmp_path: Path) -> None:
 def test_configured_deploy_branch_is_read(tmp_path: Path) -> None:
     commit(write_mesh(tmp_path, mesh=FILES["mesh.yaml"] + "deploy: {branch: live}\n"))
     tip = fake_deploy_record(tmp_path, RECORD | {"assignments": {}}, "refs/remotes/origin/live")
-    assert f"record: origin/live at {tip[:12]}" in check(tmp_path).output
+    assert f"record: origin/live at {tip[:12]}" in check(tmp_path, "--verbose").output
 
 
 def test_record_is_empty_without_deploy_branch(tmp_path: Path) -> None:
@@ -198,7 +196,7 @@ def test_single_branch_clone_reports_skipped_checks(tmp_path: Path) -> None:
     _, said, fetch, _ = check(tmp_path / "single", "--staged").output.rsplit("`", 3)
     assert "moves, renames and upgrades are not checked" in said
     git(tmp_path / "single", *fetch.split()[1:])
-    assert "record: origin/deploy at" in check(tmp_path / "single", "--staged").output
+    assert "record: origin/deploy at" in check(tmp_path / "single", "--staged", "--verbose").output
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from gitmesh.app.nodes import this_machine
+from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.settings import SETTINGS_FILE
 from gitmesh.host.pull.metrics import FOLDER, NAME
@@ -49,6 +50,15 @@ def test_each_action_logs_one_line(world: World) -> None:
     file.write_text("{}")
     did = ["wrote 1", "repaired 2", "started 1"]
     assert journal(world) == [f"<5>gitea@athens: {each}" for each in did]
+
+
+def test_text_counts_files_only_if_verbose(world: World) -> None:
+    next((world.root("athens") / "var/lib/gitmesh/files/gitea@athens").rglob("*.json")).write_text("{}")
+    result = world.pull("athens")
+    assert "wrote 1" in as_text(result, verbose=True)
+    assert [each for each in as_text(result).splitlines() if "new:" in each] == [
+        "  new: gitea@athens: repaired"
+    ]
 
 
 def test_waits_are_logged_when_new_and_hourly(world: World) -> None:

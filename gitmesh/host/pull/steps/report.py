@@ -33,6 +33,7 @@ from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.fill import FillResult
 from gitmesh.host.pull.steps.provide import ProvideResult
 from gitmesh.host.pull.steps.verify import VerifyResult, reopen
+from gitmesh.host.pull.summaries import change_counts
 from gitmesh.host.pull.surroundings import Surroundings, check_surroundings, disk_full
 from gitmesh.host.pull.transfer_reports import reported_progress, transfer_findings
 from gitmesh.repo.git.transport import DiskFullError, RepoError
@@ -123,16 +124,12 @@ def _add_step_results(node: LocalNode, result: PullResult, work: StepResults) ->
 
 
 def _outcome_notes(outcome: ApplyResult) -> Notes:
-    changes = {
-        "wrote": outcome.changed, "repaired": outcome.drifted, "removed": outcome.removed,
-        "started": outcome.started,
-    }  # fmt: skip
     skipped = {
         "skipped because this node cannot run it": outcome.not_run,
         "owner not set": outcome.unset_owners,
     }
     return Notes(
-        new=[f"{outcome.assignment}: {verb} {len(each)}" for verb, each in changes.items() if each],
+        new=change_counts(outcome),
         remarks=[f"{outcome.assignment}: {what}: {one}" for what, each in skipped.items() for one in each],
     )
 
