@@ -1,6 +1,7 @@
-"""Run the shell command argv[1] while sending ten GET requests per second to each following URL.
+"""Run the shell command argv[1] while sending ten HEAD requests per second to each following URL.
 
 Prints the number of responses by status or error, as JSON. No request waits for another, or is retried.
+Gitea can exit in the middle of a response body, which no proxy can repair, so the requests ask for none.
 """
 
 from __future__ import annotations
@@ -12,15 +13,14 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 CONTEXT = ssl.create_default_context()
 
 
 def get(url: str) -> str:
     try:
-        with urlopen(url, timeout=60, context=CONTEXT) as response:
-            response.read()
+        with urlopen(Request(url, method="HEAD"), timeout=60, context=CONTEXT) as response:
             return str(response.status)
     except OSError as error:
         return f"{url}: {error}"
