@@ -243,7 +243,7 @@ class Commands(click.Group):
 @click.command(
     cls=Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Example: gitmesh check && git push && gitmesh sync",
+    epilog="Example: gitmesh set gitea env.TZ=UTC --sync",
 )
 @click.version_option(__version__, "--version", prog_name="gitmesh", message="%(prog)s %(version)s")
 def cli() -> None:

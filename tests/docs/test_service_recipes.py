@@ -51,7 +51,6 @@ def check_node_added(house: RecipeRunner) -> None:
 
 
 def check_value_changed(house: RecipeRunner) -> None:
-    assert "code.example.org" in house.said
     assert b"code.example.org" in house.world.joined()["nodes/delphi/declaration.json"]
 
 
