@@ -106,7 +106,7 @@ class Workspace:
                 *(to_plan_step(step, each.assignment) for each in assignments for step in each.steps),
                 *(to_plan_step(step, None) for step in mesh_wide),
             ),
-            markdown=plan_report.as_markdown(plan, change.base.where),
+            markdown=plan_report.as_markdown(plan, change.head.record_note()),
         )
 
     def status(self, *, credentials: str | PathLike[str] | None = None) -> StatusReport:

@@ -78,7 +78,7 @@ def _plan_body(folder: Path, branch: str) -> str:
         return f"There is no plan, because {refused.side} {refused.checkout.commit} is refused.\n\n{refusals}"
     except (CommandError, RepoError):
         return "The plan could not be computed. Run `gitmesh plan` on this branch."
-    return f"As of {head.commit}:\n\n{as_markdown(change.plan, change.base.where)}"
+    return f"As of {head.commit}:\n\n{as_markdown(change.plan, change.head.record_note())}"
 
 
 def _move_to_new_branch(clone: OperatorClone, title: str) -> str:

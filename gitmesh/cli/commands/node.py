@@ -70,7 +70,7 @@ _enrol_on_option = click.option(
 
 @click.group(epilog="Example: gitmesh node add athens --address 10.7.0.11")
 def node() -> None:
-    """Add, rename, pause, replace and revoke nodes."""
+    """List, add, rename, pause, replace and revoke nodes."""
 
 
 @node.command(epilog="Example: gitmesh node add athens --on root@198.51.100.4")
