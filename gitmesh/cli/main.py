@@ -62,7 +62,7 @@ COMMANDS = {
         "exec": "gitmesh.cli.commands.exec:exec_",
         "restart": "gitmesh.cli.commands.restart:restart",
         "stop": "gitmesh.cli.commands.stop:stop",
-        "resume": "gitmesh.cli.commands.stop:resume",
+        "resume": "gitmesh.cli.commands.resume:resume",
         "move": "gitmesh.cli.commands.move:move",
         "backup": "gitmesh.cli.commands.backup:backup",
         "restore": "gitmesh.cli.commands.restore:restore",
