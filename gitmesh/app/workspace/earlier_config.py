@@ -16,7 +16,6 @@ from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.shared_files import changed_modules
-from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.load.catalogues import FILE as PINS
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
@@ -71,19 +70,10 @@ def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
     """Return whether two versions of the mesh run the service differently, or have different refusals."""
     if one is other:
         return False
-    old_refusals, new_refusals = one.resolve()[1], other.resolve()[1]
+    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
     if old_refusals or new_refusals:
         return old_refusals != new_refusals
-    return id_ in plan_mesh(as_running(one), as_running(other)).affected
-
-
-def as_running(checkout: Checkout) -> Resolution:
-    """Resolve the mesh as if no service were stopped, because plans omit changes to stopped containers."""
-    mesh = checkout.mesh
-    resumed = {id_: replace(each, stopped=False) for id_, each in mesh.assignments.items() if each.stopped}
-    if resumed:
-        checkout = replace(checkout, mesh=replace(mesh, assignments={**mesh.assignments, **resumed}))
-    return checkout.resolve()[0]
+    return id_ in plan_mesh(before, after).affected
 
 
 def _edited(checkout: Checkout, changes: Changes) -> Checkout:

@@ -10,12 +10,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.earlier_config import (
-    as_running,
-    config_paths,
-    service_differs,
-    with_earlier_config,
-)
+from gitmesh.app.workspace.earlier_config import config_paths, service_differs, with_earlier_config
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
 from gitmesh.app.workspace.plan import PlannedChange, plan_checkout
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit
@@ -168,9 +163,9 @@ def _is_about(subject: str, id_: str) -> bool:
 
 def _other_services(checkout: Checkout, restored: Checkout, from_deployed: MeshPlan, id_: str) -> list[str]:
     """Return the other services that change, except providers that only adjust to the service `id_`."""
-    before, after = as_running(checkout), as_running(restored)
+    (before, refusals), (after, _) = checkout.resolve(), restored.resolve()
     # The plan from the deployed commit would include other people's undeployed changes.
-    plan = from_deployed if checkout.resolve()[1] else plan_mesh(before, after)
+    plan = from_deployed if refusals else plan_mesh(before, after)
     providers = {*before.record.of(id_).providers.values(), *after.record.of(id_).providers.values()}
     for cause in plan.causes:
         providers -= {each.assignment for each in cause.touches}

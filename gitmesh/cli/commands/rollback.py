@@ -50,7 +50,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
         try:
             planned = plan_rollback(open_to_edit(repo, fetch=True), service, to)
         except UnresolvedCommitError as refused:
-            exit_refused(refused.refusals, refused.checkout.files, form, "nothing was rolled back")
+            exit_refused(refused.refusals, refused.checkout.files, form, "nothing is rolled back")
         if form == "text":
             _print_plan(planned)
         for caution in planned.cautions:
