@@ -4,96 +4,64 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from enum import StrEnum
 from pathlib import Path
 
-from gitmesh.app.errors import CommandError
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
+from gitmesh.app.nodes.await_deployment import Outcome, await_deployment
 from gitmesh.app.nodes.mesh_status import open_readable
 from gitmesh.app.nodes.pinned_tags import with_pinned_tags
 from gitmesh.app.nodes.site import Site
-from gitmesh.app.nodes.sync_rounds import Round, is_deployed, sync_rounds
+from gitmesh.app.nodes.sync_rounds import Goal, Round, is_deployed
 from gitmesh.app.status import expiry_error, filter_status, status_errors
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.edited_tags import describe_edited_tag
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.origin import fetch_origin_state
-from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RepoError
-from gitmesh.report.causes import fold_causes, subject_node
-from gitmesh.report.overview import Overview, describe_cause
+from gitmesh.report.overview import Overview
 from gitmesh.report.safe import safe
 from gitmesh.report.status import APPLIED, MeshStatus
 
 _PARALLEL_REQUESTS = 16
 
 
-class Outcome(StrEnum):
-    """How a sync ended (schemas/synced.json)."""
-
-    HEALTHY = "healthy"
-    FAILED = "failed"
-    REFUSED = "refused"
-    AWAITS_APPROVAL = "awaits-approval"
-    INCOMPLETE = "incomplete"
-    TIMED_OUT = "timed-out"
-
-
 def sync_mesh(
     repo: Path | None, names: Sequence[str], minutes: int, on_waiting: Callable[[str], None]
 ) -> tuple[Outcome, Round]:
-    """Return the outcome and the last round. `on_waiting` may receive repeats. Raises `CommandError`."""
+    """Return the outcome and the last round. Raises `CommandError`."""
     checkout = open_readable(repo)
     _check_pushed(checkout.folder)
-    with status_errors(repo), closing(sync_rounds(checkout, names, minutes, on_waiting)) as rounds:
-        for round_ in rounds:
-            status = round_.status
-            if is_deployed(status):
-                filter_status(Overview(status, ()), names)  # a new service is unknown until it is deployed
-                if status.stale:
-                    raise expiry_error(status)
-            if outcome := outcome_of(round_):
-                if is_deployed(status) and status.commit != last_seen_commit(checkout.folder, MAIN):
-                    # Status assumes that main is deployed if it cannot inspect it. Raise that error instead.
-                    with fetch_origin_state(checkout.folder):
-                        pass
-                checkout.fetched()  # later edits are checked against the record in the clone
-                _warn_about_edited_tags(status, checkout)
-                return outcome, round_
-            if round_.main_is(Reason.AWAITS_DEPLOY) and not status.controller:
-                on_waiting("no node runs the controller, so CI or a git hook must deploy main")
-            for cause in fold_causes(round_.causes):
-                if cause.condition.severity is Severity.WAITING:
-                    on_waiting(describe_cause(cause) + f" (and {len(cause.alike)} more)" * bool(cause.alike))
-    return Outcome.TIMED_OUT, round_
+    with status_errors(repo):
+        result = await_deployment(checkout, Goal(names), minutes, on_waiting)
+        status = result.last.status
+        checkout.fetched()  # later edits are checked against the record in the clone
+        if is_deployed(status):  # a new service is unknown until then
+            _check_names(checkout.folder, status, names)
+            if status.stale:
+                raise expiry_error(status)
+            if status.commit != last_seen_commit(checkout.folder, MAIN):
+                # Status assumes that main is deployed if it cannot inspect it. Raise that error instead.
+                with fetch_origin_state(checkout.folder):
+                    pass
+        _warn_about_edited_tags(status, checkout)
+    return result.outcome, result.last
 
 
-def outcome_of(round_: Round) -> Outcome | None:
-    """Return the outcome, or None while a reachable node can still make progress."""
-    if round_.main_is(Reason.MAIN_REFUSED):
-        return Outcome.REFUSED
-    if round_.main_is(Reason.AWAITS_APPROVAL):
-        return Outcome.AWAITS_APPROVAL
-    conditions = [each.condition for each in round_.causes]
-    waits = [
-        each
-        for each in conditions
-        if each.severity is Severity.WAITING and each.reason is not Reason.AWAITS_TAKE_OVER
-        if subject_node(each.subject) not in round_.unreachable
-    ]
-    if waits != conditions:
-        # Held services and rotations may never get past a node that is failed, paused or unreachable.
-        # A module's rollout is still awaited, because it reports when such a node stops it.
-        held = {each.key for each in waits if each.reason is Reason.AWAITS_ROLLOUT and "@" in each.subject}
-        waits = [each for each in waits if each.reason is not Reason.ROTATING and each.key not in held]
-    if waits or round_.awaited:
-        return None
-    if any(each.severity.needs_attention for each in conditions):
-        return Outcome.FAILED
-    return Outcome.INCOMPLETE if conditions else Outcome.HEALTHY
+def _check_names(folder: Path, status: MeshStatus, names: Sequence[str]) -> None:
+    """Raise `UsageError` for an unknown name. A removed service stays known, to wait for its removal."""
+    try:
+        filter_status(Overview(status, ()), names)
+    except UsageError:
+        log = git_output(
+            folder, "log", "--name-only", "--format=", "origin/main", "--", "assignments", "spreads"
+        )
+        files = map(Path, (log or "").split())
+        former = {name for each in files for name in (each.stem, f"{each.stem}@{each.parent.name}")}
+        filter_status(Overview(status, ()), [each for each in names if each not in former])
 
 
 def unreachable_sites(repo: Path | None, status: MeshStatus) -> dict[str, str]:

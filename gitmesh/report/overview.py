@@ -128,7 +128,7 @@ class Overview(Struct, frozen=True, dict=True):
     def about(self, names: Collection[str]) -> Overview:
         """Return an overview of only the named nodes, modules and assignments, and causes affecting them."""
         nodes = [_filter_assignments(node, names) for node in self.status.nodes]
-        nodes = [node for node in nodes if node.assignments or node.node in names]
+        nodes = [node for node in nodes if node.assignments or node.leaving or node.node in names]
         chosen = {name for node in nodes for name in (node.node, *node.assignments)}
         causes = [
             each
@@ -205,7 +205,9 @@ def _filter_assignments(node: NodeStatus, names: Collection[str]) -> NodeStatus:
     if node.node in names:
         return node
     ids = [id_ for id_ in node.assignments if id_ in names or module_of(id_) in names]
-    return replace(node, assignments={id_: node.assignments[id_] for id_ in ids}, notes=(), failures=())
+    leaving = tuple(id_ for id_ in node.leaving if id_ in names or module_of(id_) in names)
+    states = {id_: node.assignments[id_] for id_ in ids}
+    return replace(node, assignments=states, leaving=leaving, notes=(), failures=())
 
 
 # --- one cause -----------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.frozen_text import NODE_LEFT
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
-from gitmesh.core.model.ids import assignment_of, node_of
+from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.core.model.record import Record
 from gitmesh.report.causes import silent_nodes
@@ -61,6 +61,8 @@ def read_report(
     conditions = _trusted_conditions(
         conditions_of(report, vault), report.node, assignments, record, is_current=is_current
     )
+    # A renamed machine may report its assignments under its old name.
+    unassigned = set(map(module_of, report.runs or ())) - set(map(module_of, assignments))
     node = NodeStatus(
         node=report.node,
         seq=report.deploy_seq,
@@ -72,6 +74,7 @@ def read_report(
         notes=notes,
         backups=report.backups or BackupReport(),
         capacity=report.capacity,
+        leaving=tuple(f"{module}@{report.node}" for module in sorted(unassigned)),
         failures=failures_of(report, assignments, vault),
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
         conditions=[_mark_if_overdue(escalate_overdue(each, report.issued), now) for each in conditions],

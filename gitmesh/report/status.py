@@ -88,6 +88,8 @@ class NodeStatus(Struct, frozen=True):
     waits_on: Mapping[str, str] = field(default_factory=dict)
     """The awaited provider for each entry of `why` that describes a wait."""
     backups: BackupReport = field(default_factory=BackupReport)
+    leaving: Sequence[str] = ()
+    """The assignments that the node still has, although the deployment removed or moved them."""
     capacity: Capacity | None = None
 
     @property

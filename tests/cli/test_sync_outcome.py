@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.app.nodes.await_deployment import Outcome, outcome_of
 from gitmesh.app.nodes.sync_rounds import Round
-from gitmesh.app.sync import Outcome, outcome_of
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
-from gitmesh.report.causes import Cause
-from gitmesh.report.status import MeshStatus
+from gitmesh.report.causes import Cause, causes_of
+from gitmesh.report.serving import serving_versions
+from gitmesh.report.status import MeshStatus, NodeStatus
 
 STARTING = Condition("web@athens", Reason.STARTING, "")
 HELD = Condition("web@thebes", Reason.AWAITS_ROLLOUT, "")
@@ -37,3 +38,46 @@ UNREACHABLE = Condition("sparta", Reason.AWAITS_PULL, "")
 def test_outcome(conditions: list[Condition], awaited: set[str], outcome: Outcome | None) -> None:
     status = MeshStatus("hellas", 1, "", [], conditions=[each for each in conditions if each.subject == MAIN])
     assert outcome_of(Round(status, list(map(Cause, conditions)), awaited, {"sparta": "timeout"})) is outcome
+
+
+def round_of(*conditions: Condition, leaving: tuple[str, ...] = ()) -> Round:
+    nodes = [NodeStatus("delphi", 1, assignments={"web@delphi": "rolled-back"}, conditions=conditions)]
+    status = MeshStatus("hellas", 1, "", nodes)
+    return Round(status, causes_of(status), set(), {"sparta": "timeout"}, leaving)
+
+
+@pytest.mark.parametrize(
+    ("restored", "outcome", "serving"),
+    [
+        ([], Outcome.FAILED, "previous"),
+        ([Condition("web@delphi", Reason.STARTING, "")], None, "none"),
+        ([Condition("web@delphi", Reason.START_FAILED, "", Severity.FAILED)], Outcome.FAILED, "none"),
+    ],
+)
+def test_rollback_ends_with_the_restored_version(
+    restored: list[Condition], outcome: Outcome | None, serving: str
+) -> None:
+    round_ = round_of(ROLLED_BACK, *restored)
+    assert outcome_of(round_) is outcome_of(round_, ["not running"]) is outcome
+    assert serving_versions(round_.status) == {"web@delphi": serving}
+
+
+def test_service_must_leave_its_old_node() -> None:
+    assert outcome_of(round_of(leaving=("web@athens",))) is None
+    assert outcome_of(round_of(leaving=("web@sparta",))) is Outcome.INCOMPLETE
+
+
+@pytest.mark.parametrize(
+    ("condition", "outcome"),
+    [
+        (UNREACHABLE, None),
+        (Condition("sparta", Reason.AWAITS_PULL, "", Severity.OVERDUE), Outcome.FAILED),
+        (Condition("web@sparta", Reason.AWAITS_CERTIFICATE, "", Severity.OVERDUE), None),
+        (PAUSED, Outcome.FAILED),
+    ],
+)
+def test_own_condition_is_awaited_while_timers_can_meet_it(
+    condition: Condition, outcome: Outcome | None
+) -> None:
+    assert outcome_of(round_of(condition), ["no backup"]) is outcome
+    assert outcome_of(round_of(condition), []) is Outcome.HEALTHY

@@ -50,3 +50,17 @@ def test_reading_a_secret_reuses_the_login(tmp_path: Path, monkeypatch: pytest.M
     read_secret(Route("up"), "gitea@up.admin")
     woken, read = (each for each in (tmp_path / "ssh.log").read_text().split() if "ControlPath=" in each)
     assert woken == read and Path(read.partition("=")[2]).parent.is_dir()
+
+
+def test_node_rests_after_a_long_pull(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Mock(return_value=0)
+    pull = Mock(side_effect=lambda *_: clock.configure_mock(return_value=clock() + 60))
+    monkeypatch.setattr("gitmesh.app.nodes.waker.monotonic", clock)
+    monkeypatch.setattr(Waker, "_run_as_root", pull)
+    with closing(Waker(Mock())) as waker:
+        for rest, pulls in ((0, 1), (4, 1), (1, 2)):
+            clock.return_value += rest
+            waker.wake("up", every=5)
+            while waker.busy:
+                waker.wait(1)
+            assert pull.call_count == pulls

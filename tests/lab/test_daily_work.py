@@ -92,6 +92,7 @@ def test_crash_loop_is_rolled_back(booted: Lab, timed: Timed) -> None:
     )  # the server exits, but the init job works
     timed("sync of a crash loop", f"! ({SYNC})")
     assert [each["reason"] for each in last_sync(booted)["status"]["causes"]] == ["rolled-back"]
+    assert last_sync(booted)["serving"][f"gitea@{SERVER}"] == "previous"
     assert "restart counter is at 3" in booted[SERVER].shell("journalctl --unit example.gitea.gitea")
     run(booted, f"curl -fsS https://{SITE}/api/healthz && gitmesh rollback gitea --sync")
 

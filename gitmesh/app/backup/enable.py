@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import closing
 from pathlib import Path
-from time import monotonic, sleep
+from time import monotonic
 
 from msgspec import Struct
 
@@ -13,22 +12,26 @@ from gitmesh.app.backup.storage import AskSecret, check_storage_url, find_host_k
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
+from gitmesh.app.nodes.await_deployment import Outcome, await_deployment
 from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.waker import Waker
+from gitmesh.app.nodes.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.publish import push_or_propose
 from gitmesh.app.workspace.save_edits import edit_errors, exposed_input_warnings, write_changes
 from gitmesh.core.model.backup import CREDENTIAL
-from gitmesh.core.model.condition import MAIN, Reason
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.backup.restic import storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.report.status import MeshStatus
 
 _TITLE = "Configure backups"
-_POLL_SECONDS = 5
+_BLOCKS_BACKUPS = (
+    *(Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT, Reason.NODE_LEFT),
+    *(Reason.NODE_PAUSED, Reason.DEPLOY_REFUSED, Reason.EXPIRED),
+)
 _NEW_CREDENTIAL_SECONDS = 180
 """How long a failure from before this command may persist: the vault and the node must both pull."""
 
@@ -103,42 +106,39 @@ def await_first_points(folder: Path, minutes: int, progress: Callable[[str], Non
     """Wait until everything has a restore point. Return None if the deployment needs an approval first."""
     started, status = monotonic(), collect_status(folder)
     earlier = {each for node in status.nodes for each in node.conditions}
-    shown = ""
-    with closing(Waker(open_mesh(folder))) as waker:
-        while awaited := _awaited(status):
-            elapsed = monotonic() - started
-            for each in (*status.conditions, *(each for node in status.nodes for each in node.conditions)):
-                if each.reason is Reason.AWAITS_APPROVAL:
-                    return None
-                is_current = each not in earlier or elapsed > _NEW_CREDENTIAL_SECONDS
-                if each.reason in (Reason.BACKUP_FAILED, Reason.MAIN_REFUSED) and is_current:
-                    raise CommandError(
-                        f"{each.subject} {each.message}\nbackups stay enabled, and the node retries\n"
-                        "to change the URL or the credential:",
-                        "gitmesh backup enable URL --storage-key FILE",
-                    )
-            if elapsed > 60 * minutes:
+
+    def remaining(round_: Round) -> list[str]:
+        missing = _missing_points(round_.status)
+        for each in (each for node in round_.status.nodes for each in node.conditions):
+            is_current = each not in earlier or monotonic() - started > _NEW_CREDENTIAL_SECONDS
+            if missing and each.reason is Reason.BACKUP_FAILED and is_current:
                 raise CommandError(
-                    f"still waiting for {awaited} after {minutes} min\nbackups continue on the nodes",
-                    "gitmesh status",
+                    f"{each.subject} {each.message}\nbackups stay enabled, and the node retries\n"
+                    "to change the URL or the credential:",
+                    "gitmesh backup enable URL --storage-key FILE",
                 )
-            if awaited != shown:
-                progress(f"waiting for {(shown := awaited)}")
-            for name in (each.node for each in status.nodes if each.approved):
-                waker.wake(name)
-            sleep(_POLL_SECONDS)
-            status = collect_status(folder)
-    return status
+        return missing
+
+    nodes = [each.node for each in status.nodes if each.approved]
+    goal = Goal(
+        nodes, remaining, lambda each: each.condition.reason not in _BLOCKS_BACKUPS, needs_reports=True
+    )
+    result = await_deployment(open_mesh(folder), goal, minutes, progress)
+    if result.outcome is Outcome.AWAITS_APPROVAL:
+        return None
+    if result.outcome is Outcome.HEALTHY:
+        return result.last.status
+    after = f" after {minutes} min" if result.outcome is Outcome.TIMED_OUT else ""
+    message = f"the first backups are incomplete{after}; backups stay enabled\n\n{result.describe(folder)}"
+    raise CommandError(message, "gitmesh status")
 
 
-def _awaited(status: MeshStatus) -> str:
-    """Return what the first backups are waiting for, or "" if they are complete."""
-    if any(each.subject == MAIN for each in status.conditions):
-        return "the deployment"
+def _missing_points(status: MeshStatus) -> list[str]:
+    """Return what the first backups are waiting for."""
     nodes = [each for each in status.nodes if each.approved]
     if behind := [each.node for each in nodes if not each.has_accepted(status.seq)]:
-        return f"a pull on {', '.join(behind)}"
+        return [f"waiting for a pull on {', '.join(behind)}"]
     missing = [
         name for node in nodes for name, each in node.backups.sets.items() if each.due and not each.points
     ]
-    return f"the first backup of {', '.join(missing)}" if missing else ""
+    return [f"waiting for the first backup of {', '.join(missing)}"] if missing else []

@@ -6,7 +6,7 @@ import shlex
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -30,6 +30,7 @@ from gitmesh.app.forge_setup.ssh_access import (
     read_public_key,
 )
 from gitmesh.app.nodes.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
+from gitmesh.app.nodes.poller import Poller
 from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
@@ -43,7 +44,7 @@ from gitmesh.forge.connect import detect_kind, normalise_url, open_forge
 from gitmesh.forge.settings import plan_access, plan_protection, plan_repositories
 from gitmesh.repo.git.transport import Access, RemoteError, RepoError, without_credentials
 
-_POLL_SECONDS = 5
+_PULL_REST_SECONDS = 5
 _CI_CONTROLLERS = (".github/workflows/deploy.yml", ".gitlab/deploy.yml")
 
 
@@ -155,23 +156,20 @@ class _Setup(Struct):
             if "mesh.yaml" in changes:
                 return
 
-        is_waiting = controller and self.options.wait_seconds and not self.options.dry_run
-        with closing(Waker(after)) as waker:
-            wake = partial(waker.wake, controller) if is_waiting and before.deployed_commit() else None
-            if moved_to or self.options.dry_run:
-                ready = fetch_progress(after, old)
-                self._update_keys(after, ready.keys, is_moving=bool(old))
-            else:
-                ready = self._await_access(after, old, controller, wake)
-                if blockers := ready.blockers(controller, is_moving=bool(old)):
-                    self.result.waiting |= blockers
-                    self.result.notes += [cancel_hint(self.clone)] if old else []
-                    return
-            if old:
-                self._move(old, origin, mailbox, is_frozen=bool(moved_to))
-            keys_only = bool(controller) and not self._deploys_from_ci(after, source)
-            self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
-            self._await_nodes(after, ready, controller, wake)
+        if moved_to or self.options.dry_run:
+            ready = fetch_progress(after, old)
+            self._update_keys(after, ready.keys, is_moving=bool(old))
+        else:
+            ready = self._await_access(after, old, controller)
+            if blockers := ready.blockers(controller, is_moving=bool(old)):
+                self.result.waiting |= blockers
+                self.result.notes += [cancel_hint(self.clone)] if old else []
+                return
+        if old:
+            self._move(old, origin, mailbox, is_frozen=bool(moved_to))
+        keys_only = bool(controller) and not self._deploys_from_ci(after, source)
+        self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
+        self._await_nodes(after, ready, controller)
 
     def _check_mesh(self, source: str | None, old: str | None) -> tuple[Checkout, str]:
         """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""
@@ -252,9 +250,7 @@ class _Setup(Struct):
         )
         self.clone.git("push", "--quiet", "--set-upstream", "origin", "main", failed="cannot push main")
 
-    def _await_access(
-        self, checkout: Checkout, old: str | None, controller: str, wake: Callable[[], None] | None
-    ) -> NodeProgress:
+    def _await_access(self, checkout: Checkout, old: str | None, controller: str) -> NodeProgress:
         """Register keys as nodes report them, until freezing or protecting origin would stop no deploys."""
 
         def fetch() -> NodeProgress:
@@ -262,7 +258,8 @@ class _Setup(Struct):
             return fetch_progress(checkout, old, tested)
 
         registered = None
-        for progress in self._poll(fetch, lambda each: each.blockers(controller, is_moving=bool(old)), wake):
+        blockers = partial(NodeProgress.blockers, controller=controller, is_moving=bool(old))
+        for progress in self._poll(checkout, controller, fetch, blockers):
             if progress.keys != registered:
                 self._update_keys(checkout, progress.keys, is_moving=bool(old))
             registered = progress.keys
@@ -302,14 +299,13 @@ class _Setup(Struct):
             self.on_progress(f"skipping the keys of {node} until {url} is merged or closed")
         self._apply(plan_deploy_keys(self.origin, self.mailbox, keys, skipped=skipped))
 
-    def _await_nodes(
-        self, checkout: Checkout, last: NodeProgress, controller: str, wake: Callable[[], None] | None
-    ) -> None:
+    def _await_nodes(self, checkout: Checkout, last: NodeProgress, controller: str) -> None:
         """Register keys as nodes report them, until all nodes have switched."""
         if self.options.dry_run:
             self.result.waiting |= last.pending
             return
-        for progress in self._poll(partial(fetch_progress, checkout, None), lambda each: each.pending, wake):
+        fetch = partial(fetch_progress, checkout, None)
+        for progress in self._poll(checkout, controller, fetch, lambda each: each.pending):
             if progress.keys != last.keys:
                 self._update_keys(checkout, progress.keys)
             last = progress
@@ -324,23 +320,23 @@ class _Setup(Struct):
 
     def _poll(
         self,
+        checkout: Checkout,
+        controller: str,
         fetch: Callable[[], NodeProgress],
         awaited: Callable[[NodeProgress], dict[str, str]],
-        wake: Callable[[], None] | None,
     ) -> Iterator[NodeProgress]:
-        """Yield the progress until nothing is `awaited` or the time is up. Call `wake` between polls."""
-        deadline, shown = time.monotonic() + self.options.wait_seconds, ""
-        while True:
-            yield (progress := fetch())
-            names = ", ".join(awaited(progress))
-            if not names or self.options.dry_run or time.monotonic() >= deadline:
-                return
-            if names != shown:
-                self.on_progress(f"waiting for {'the deployment' if names == 'main' else names}")
-            shown = names
-            if wake:
-                wake()
-            time.sleep(_POLL_SECONDS)
+        """Yield the progress until nothing is `awaited`. The status cannot be read across two mailboxes."""
+        report = cache(self.on_progress)
+        with closing(Waker(checkout)) as waker:
+            poller = Poller(waker, self.options.wait_seconds / 60, report)
+            for progress in poller.readings(fetch):
+                yield progress
+                if not (names := awaited(progress)) or not self.options.wait_seconds:
+                    return
+                report(f"waiting for {'the deployment' if 'main' in names else ', '.join(names)}")
+                for node in sorted({controller, *names} & checkout.mesh.nodes.keys()):
+                    if progress.is_deployed:
+                        poller.wake(node, rest=_PULL_REST_SECONDS)
 
     def _step(self, setting: str, description: str, apply: Callable[[], object]) -> None:
         self._apply([ForgeChange(self.origin.full_name, setting, description, apply)])

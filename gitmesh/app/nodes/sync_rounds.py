@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Hashable, Iterator, Mapping
 from contextlib import closing
-from time import monotonic
 
 from msgspec import Struct
 
 from gitmesh.app.nodes.mesh_status import status_reader
+from gitmesh.app.nodes.poller import Poller
 from gitmesh.app.nodes.shared_login import sharing_options
 from gitmesh.app.nodes.waker import START_DEPLOY, START_NEW_PULL, Waker
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.origin import using_ssh_options
-from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason, Severity
+from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.host.node.enrolment import START_PULL, is_ssh, ssh_destination
-from gitmesh.repo.git.run import RemoteError
 from gitmesh.report.causes import Cause, subject_node
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus
 
 _HOOK_SECONDS = 3
 """How long a bare repository's hook gets to deploy before the controller's job is started too."""
-_MAX_PAUSE_SECONDS = 10
+_DEPLOY_REST_SECONDS = 10
+_REPORT_REST_SECONDS = 5
 _NEEDS_VAULT = (Reason.AWAITS_VAULT, Reason.AWAITS_PROVIDER, Reason.ROTATING)
 _NEEDS_NO_PULL = (Reason.AWAITS_ROLLOUT, Reason.TRANSFERRING, Reason.AWAITS_TAKE_OVER)
 _Tags = Mapping[str, Hashable]
@@ -37,50 +37,61 @@ class Round(Struct, frozen=True):
     causes: list[Cause]
     awaited: set[str]
     unreachable: Mapping[str, str]
+    leaving: Collection[str] = ()
+    """The removed or moved assignments that their old nodes still have."""
+
+    @property
+    def conditions(self) -> list[Condition]:
+        """Return the root conditions, and the start of each version that a rollback has restored."""
+        found = [each.condition for each in self.causes]
+        for cause in self.causes:
+            if cause.condition.reason is Reason.ROLLED_BACK:
+                found += [each for each in cause.follow if each.subject == cause.condition.subject]
+        return found
 
     def main_is(self, reason: Reason) -> bool:
         return any((each.subject, each.reason) == (MAIN, reason) for each in self.status.conditions)
 
 
-def sync_rounds(
-    checkout: Checkout, names: Collection[str], minutes: int, on_waiting: Callable[[str], None]
-) -> Generator[Round]:
-    """Yield at least one round, until `minutes` have passed. `names` limits it to nodes and services.
+class Goal(Struct, frozen=True):
+    """What a command waits for. By default, that the nodes and services in `names`, or all, are healthy."""
 
-    `on_waiting` receives the connection problems of each round. Raises the errors of `collect_status`, but
-    retries an origin that becomes unreachable after the first round.
-    """
+    names: Collection[str] = ()
+    remaining: Callable[[Round], list[str]] | None = None
+    """The command's own completion condition, which describes what is missing once main is deployed."""
+    ignores: Callable[[Cause], bool] = lambda _: False
+    patience: int = 0
+    """How many seconds a failure must last to end the wait."""
+    needs_reports: bool = False
+    """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
+
+
+def sync_rounds(
+    checkout: Checkout, goal: Goal, minutes: int, on_waiting: Callable[[str], None]
+) -> Generator[Round]:
+    """Yield at least one round, until `minutes` have passed. Raises the errors of `collect_status`."""
     remotes = filter(is_ssh, {clone_origin_url(checkout.folder) or "", checkout.mesh.mailbox})
     with (
         closing(Waker(checkout)) as waker,
         using_ssh_options({url: sharing_options(ssh_destination(url)) for url in remotes}),
     ):
         read_status = status_reader(checkout.folder)
-        finished, status = dict(waker.finished), read_status()
-        began, affected = monotonic(), set[str]()
-        while True:
-            causes, unreachable = _relevant_causes(status, names), dict(waker.unreachable)
-            for node, why in unreachable.items():
-                on_waiting(f"cannot reach {node} as root, so it will only pull on its timer: {why}")
+        poller, affected = Poller(waker, minutes, on_waiting), set[str]()
+        # In this order, the status includes the reports of all finished pulls.
+        for finished, status in poller.readings(lambda: (dict(waker.finished), read_status())):
+            causes, unreachable = _relevant_causes(status, goal), dict(waker.unreachable)
+            named = Overview(status, ()).about(goal.names).status.nodes
+            leaving = [id_ for node in (named if goal.names else status.nodes) for id_ in node.leaving]
             if is_deployed(status):
                 affected.update(*(_nodes_of(each, status, checkout) for each in causes))
-                affected.update(each.node for each in Overview(status, ()).about(names).status.nodes)
+                affected.update((each.node for each in named), map(node_of, leaving))
             tags = _required_work(status, affected, finished)
             awaited = {node for node in tags if finished.get(node) != tags[node]} - unreachable.keys()
-            yield (round_ := Round(status, causes, awaited, unreachable))
-            if (elapsed := monotonic() - began) >= 60 * minutes:
-                return
-            if is_deployed(status) or checkout.mesh.forge or elapsed >= _HOOK_SECONDS:
-                pause = min(1 + elapsed / 20, _MAX_PAUSE_SECONDS)
-                _wake_nodes(waker, round_, tags, checkout, pause)
-                waker.wait(max(pause, 3) if waker.busy else pause)
+            yield (round_ := Round(status, causes, awaited, unreachable, leaving))
+            if is_deployed(status) or checkout.mesh.forge or poller.elapsed >= _HOOK_SECONDS:
+                _wake_nodes(poller, round_, tags, checkout, goal)
             else:
-                waker.wait(0.2)
-            try:
-                # In this order, the status includes the reports of all finished pulls.
-                finished, status = dict(waker.finished), read_status()
-            except RemoteError as error:
-                on_waiting(error.message)
+                poller.hurry()
 
 
 def is_deployed(status: MeshStatus) -> bool:
@@ -99,29 +110,40 @@ def _required_work(status: MeshStatus, affected: set[str], finished: _Tags) -> _
     return {node: status.seq if node == vault else (status.seq, has_sealed) for node in nodes}
 
 
-def _wake_nodes(waker: Waker, round_: Round, tags: _Tags, checkout: Checkout, pause: float) -> None:
+def _wake_nodes(poller: Poller, round_: Round, tags: _Tags, checkout: Checkout, goal: Goal) -> None:
     """Start the required work, and repeat the work that may end a wait."""
     status, controller = round_.status, node_of(round_.status.controller)
-    waits = [each for each in round_.causes if each.condition.severity is Severity.WAITING]
+    waiting = {each.subject for each in round_.conditions if each.severity is Severity.WAITING}
+    waits = [each for each in round_.causes if each.condition.subject in waiting]
     is_rolling_out = any(each.condition.reason is Reason.AWAITS_ROLLOUT for each in waits)
     if controller and (not is_deployed(status) or (is_rolling_out and controller not in round_.awaited)):
-        waker.wake(controller, START_DEPLOY, tags.get(controller), _MAX_PAUSE_SECONDS)
+        poller.wake(controller, START_DEPLOY, tags.get(controller), _DEPLOY_REST_SECONDS)
     if is_deployed(status):
-        due = round_.awaited.union(*(_nodes_of(each, status, checkout) for each in waits))
-        for node in (each for each in tags if each in due):
-            waker.wake(node, START_NEW_PULL if node in round_.awaited else START_PULL, tags[node], pause)
+        due = {node for each in waits for node in _nodes_of(each, status, checkout)}
+        if not round_.causes:
+            due.update(map(node_of, round_.leaving))
+        for node, tag in tags.items():
+            if node in round_.awaited:
+                poller.wake(node, START_NEW_PULL, tag)
+            elif node in due or goal.needs_reports:
+                poller.wake(node, START_PULL, tag, 0 if node in due else _REPORT_REST_SECONDS)
 
 
-def _relevant_causes(status: MeshStatus, names: Collection[str]) -> list[Cause]:
-    """Return the causes that concern `names`, including providers that have not pulled, or all causes."""
+def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
+    """Return the causes that concern main or the goal, including providers that have not pulled."""
     overview = Overview.of(status)
     causes = [each for each in overview.causes if each.condition.reason not in BACKUP_REASONS]
-    if not names:
-        return causes
-    own = overview.about(names)
-    ids = {id_ for node in own.status.nodes for id_ in node.assignments}
-    behind = {(node_of(use.provider), Reason.AWAITS_PULL, "") for use in status.uses if use.consumer in ids}
-    return [each for each in causes if each in own.causes or each.condition.key in behind]
+    if goal.names:
+        own = overview.about(goal.names)
+        ids = {id_ for node in own.status.nodes for id_ in node.assignments}
+        providers = {node_of(use.provider) for use in status.uses if use.consumer in ids}
+        behind = {(node, Reason.AWAITS_PULL, "") for node in providers}
+        causes = [
+            each
+            for each in causes
+            if each in own.causes or each.condition.key in behind or MAIN in each.concerns
+        ]
+    return [each for each in causes if MAIN in each.concerns or not goal.ignores(each)]
 
 
 def _nodes_of(cause: Cause, status: MeshStatus, checkout: Checkout) -> Iterator[str]:

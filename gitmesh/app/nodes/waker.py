@@ -41,17 +41,17 @@ class Waker:
         self.unreachable: dict[str, str] = {}
         self.busy: set[str] = set()
         self._route = cache(partial(route_in, checkout))
-        self._started: dict[tuple[str, str, Hashable], float] = {}
+        self._ended: dict[tuple[str, str, Hashable], float] = {}
         self._children: dict[str, Popen[bytes]] = {}
         self._pool = ThreadPoolExecutor(MAX_CONNECTIONS)
         self._changed, self._lock, self._is_closed = Event(), Lock(), False
 
     def wake(self, node: str, script: str = START_PULL, tag: Hashable = None, every: float = 3) -> None:
-        """Run `script` on the node, unless it is busy or began that `tag` in the last `every` seconds."""
-        is_due = monotonic() - self._started.get((node, script, tag), -every) >= every
-        if is_due and node not in self.busy and node not in self.unreachable:
+        """Run `script` on the node, unless it is busy or ended that `tag` in the last `every` seconds."""
+        if node in self.busy or node in self.unreachable:
+            return
+        if monotonic() - self._ended.get((node, script, tag), -every) >= every:
             self.busy.add(node)
-            self._started[node, script, tag] = monotonic()
             self._pool.submit(self._run, node, script, tag)
 
     def wait(self, seconds: float) -> None:
@@ -75,6 +75,7 @@ class Waker:
         except OSError as error:
             self.unreachable[node] = str(error)
         finally:
+            self._ended[node, script, tag] = monotonic()
             self.busy.discard(node)
             self._changed.set()
 

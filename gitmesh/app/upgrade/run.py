@@ -11,10 +11,11 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.forge_setup.mesh_files import changes_to_commit, commit_changes, push_or_drop
+from gitmesh.app.nodes.await_deployment import Outcome
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.nodes.waker import START_DEPLOY
 from gitmesh.app.status import status_errors
-from gitmesh.app.sync import Outcome, sync_mesh
+from gitmesh.app.sync import sync_mesh
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
 from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, fetch_main, release_changes
 from gitmesh.app.workspace.operator_clone import OperatorClone

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import cache
 from pathlib import Path
 from time import monotonic
 
 import click
 from msgspec import Struct
 
-from gitmesh.app.nodes.access import ssh_prefix_lookup
-from gitmesh.app.sync import Outcome, sync_mesh, unreachable_sites
-from gitmesh.report.overview import Overview, as_json, render
+from gitmesh.app.nodes.await_deployment import Outcome, WaitResult
+from gitmesh.app.sync import sync_mesh, unreachable_sites
+from gitmesh.cli.output.screen import stdout_screen
+from gitmesh.report.overview import as_json
 from gitmesh.report.safe import safe
+from gitmesh.report.serving import serving_versions
 
 _VERDICTS = {
     "healthy": "main is deployed and healthy",
@@ -38,33 +39,29 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int) ->
     """Deploy main and wait, printing progress to standard error. Raises `CommandError`."""
     began = monotonic()
 
-    @cache
-    def print_once(line: str) -> None:
+    def print_progress(line: str) -> None:
         click.echo(f"{monotonic() - began:4.0f}s  {safe(line)}", err=True)
 
     try:
-        outcome, last = sync_mesh(repo, names, minutes, print_once)
+        outcome, last = sync_mesh(repo, names, minutes, print_progress)
     except KeyboardInterrupt:
         click.echo("\nthe deployment continues\nto resume waiting: gitmesh sync", err=True)
         raise
 
-    overview = Overview.of(last.status)
-    if names:
-        overview = Overview(overview.about(names).status, last.causes, narrowed=True)
+    result = WaitResult(outcome, last, names)
+    overview = result.overview
     sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
-    lines = [
-        render(overview, ssh_prefix_lookup(repo)),
-        *(safe(f"unreachable: {node}: {error}") for node, error in sorted(last.unreachable.items())),
-        _describe_unreachable(sites) if sites else _VERDICTS[outcome],
-    ]
+    verdict = _describe_unreachable(sites) if sites else _VERDICTS[outcome]
     document = {
         "v": 1,
         "result": outcome,
         "unreachable": last.unreachable,
+        "serving": serving_versions(overview.status),
         "status": as_json(overview),
         "unreachable_sites": sites,
     }
-    return SyncOutput("\n".join(lines), document, _EXIT_CODES.get(outcome, 1))
+    text = f"{result.describe(repo, stdout_screen())}\n{verdict}"
+    return SyncOutput(text, document, _EXIT_CODES.get(outcome, 1))
 
 
 def _describe_unreachable(sites: Mapping[str, str]) -> str:

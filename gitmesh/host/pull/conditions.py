@@ -143,7 +143,7 @@ def _health_condition(id_: str, sample: HealthSample, summary: ApplySummary, *, 
     message = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
         reason, f"{_phrase_for_reason(reason)}: {why}"
     )
-    if reason in (Reason.CONTAINER_ENDED, Reason.PORT_TAKEN) and id_ in summary.revertible:
+    if reason in (Reason.CONTAINER_ENDED, Reason.PORT_TAKEN, Reason.UNHEALTHY) and id_ in summary.revertible:
         reason = Reason.STARTING  # the rollback ends this wait, which can outlast the reason's grace period
     severity = Severity.FAILED if timed_out and reason not in IN_PROGRESS_REASONS else Severity.WAITING
     return Condition(id_, reason, f"{prefix}{message}", severity, since, lines=health.lines)

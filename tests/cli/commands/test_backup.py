@@ -14,6 +14,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh import fsops
+from gitmesh.app.nodes.waker import Waker
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import DAY
@@ -84,6 +86,29 @@ def notes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         world.deploy()
         world.pull("delphi")
         yield world
+
+
+def test_enable_names_a_node_that_is_off_and_resumes(notes: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def wake(waker: Waker, node: str, _: str, tag: object, every: float) -> None:
+        if node in switched_off:
+            waker.unreachable[node] = "No route to host"
+        else:
+            notes.pull(node)
+            waker.finished[node] = tag
+
+    switched_off, pauses = {"sparta"}, iter([150] * 5)
+    monkeypatch.setattr(MeshBackup, "scheduled", False)  # the fixture never runs it
+    monkeypatch.setattr(Waker, "wake", wake)
+    monkeypatch.setattr(Waker, "wait", lambda *_: notes.pass_time(next(pauses)))
+    monkeypatch.setattr("time.time", lambda: float(notes.now))
+    for key in ("origin", "mailbox"):
+        notes.edit("mesh.yaml", [key], notes.origin)
+    deploy(notes)
+    url = open_mesh(notes.mesh).mesh.backup.url
+    failed = gitmesh(notes, "backup", "enable", url)
+    assert failed.exit_code == 1 and "sparta: No route to host" in failed.stderr
+    switched_off.clear()
+    assert backup(notes, "enable", url)["sets"][APP]["points"]
 
 
 @pytest.mark.rule("C3")

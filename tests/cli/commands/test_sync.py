@@ -14,6 +14,7 @@ from gitmesh.app.nodes import lost_history, mesh_status, sync_rounds
 from gitmesh.app.nodes.waker import START_DEPLOY, Waker
 from gitmesh.assets import asset
 from tests.cli.mesh_setup import gitmesh
+from tests.deploy.fleet import running_processes
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -42,10 +43,11 @@ def mesh(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
     world.deploy()
     for node in ("athens", "sparta"):
         world.write(f"assignments/{node}/notes.yaml", "{}\n")
-    rounds, woken = iter(range(8)), list[tuple[str, str, object]]()
+    rounds, woken = iter(range(12)), list[tuple[str, str, object]]()
 
     def run_woken(waker: Waker, _: float) -> None:
         next(rounds)
+        world.pass_time(20)
         while woken:  # the vault, which is woken first, runs last
             node, script, tag = woken.pop()
             if node == "sparta":
@@ -78,6 +80,53 @@ def test_unreachable_node_is_named_and_the_other_gets_its_secret(mesh: World) ->
     assert parsed["status"]["running"] == ["athens"]
     assert sync(mesh, "notes@athens", code=0)["result"] == "healthy"
     assert "notes" in sync(mesh, "ntoes", code=2)["error"]["message"]
+
+
+@pytest.mark.parametrize("name", ["notes", "notes@athens"])
+def test_removal_is_awaited(mesh: World, name: str) -> None:
+    mesh.commit_push()
+    sync(mesh, "notes@athens", code=0)
+    git(mesh.mesh, "rm", "-q", "assignments/*/notes.yaml")
+    mesh.commit_push()
+    sync(mesh, name, code=0)
+    assert (
+        "notes@athens"
+        not in mesh_status.fetch_with_reports(mesh.mesh, None).reports(["athens"])["athens"].runs
+    )
+    sync(mesh, name, code=0)
+    sync(mesh, "notes@delphi", code=2)
+
+
+def test_move_is_incomplete_while_the_old_node_runs_the_service(mesh: World) -> None:
+    (mesh.mesh / "assignments/athens/notes.yaml").unlink()
+    mesh.commit_push()
+    mesh.deploy()
+    mesh.round()
+    git(mesh.mesh, "mv", "assignments/sparta/notes.yaml", "assignments/athens")
+    mesh.commit_push()
+    parsed = sync(mesh, "notes", code=1)
+    assert (parsed["result"], list(parsed["unreachable"])) == ("incomplete", ["sparta"])
+
+
+def test_unhealthy_release_is_awaited_until_the_previous_version_serves(mesh: World) -> None:
+    def release(check: str) -> None:
+        health = f"health: {{command: ['{check}'], within: 70s}}"
+        mesh.write(
+            "modules/notes/module.yaml",
+            f"{NOTES}    command: [sh, -c, 'echo; exec sleep 300']\n    {health}\n",
+        )
+        mesh.commit_push()
+
+    for path in ("athens", "sparta", "delphi/caddy.yaml"):
+        git(mesh.mesh, "rm", "-rq", f"assignments/{path}")
+    mesh.edit("mesh.yaml", ["allow"], {"drop": ["athens", "delphi", "sparta"]})
+    with running_processes():
+        release("true")
+        assert sync(mesh, "athens", "delphi", code=0)["serving"]["notes@athens"] == "current"
+        release("false")
+        parsed = sync(mesh, "notes@athens", code=1)
+    assert [each["reason"] for each in parsed["status"]["causes"]] == ["rolled-back"]
+    assert parsed["serving"] == {"notes@athens": "previous"}
 
 
 def test_unpushed_and_refused_commits_are_not_reported_as_deployed(mesh: World) -> None:
