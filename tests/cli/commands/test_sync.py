@@ -14,7 +14,7 @@ from gitmesh.app.nodes import lost_history, mesh_status, sync_rounds
 from gitmesh.app.nodes.waker import START_DEPLOY, Waker
 from gitmesh.assets import asset
 from tests.cli.mesh_setup import gitmesh
-from tests.deploy.fleet import running_processes
+from tests.deploy.fleet import ProcessRuntime, running_processes
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -108,7 +108,9 @@ def test_move_is_incomplete_while_the_old_node_runs_the_service(mesh: World) -> 
     assert (parsed["result"], list(parsed["unreachable"])) == ("incomplete", ["sparta"])
 
 
-def test_unhealthy_release_is_awaited_until_the_previous_version_serves(mesh: World) -> None:
+def test_unhealthy_release_is_awaited_until_the_previous_version_serves(
+    mesh: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def release(check: str) -> None:
         health = f"health: {{command: ['{check}'], within: 70s}}"
         mesh.write(
@@ -120,6 +122,7 @@ def test_unhealthy_release_is_awaited_until_the_previous_version_serves(mesh: Wo
     for path in ("athens", "sparta", "delphi/caddy.yaml"):
         git(mesh.mesh, "rm", "-rq", f"assignments/{path}")
     mesh.edit("mesh.yaml", ["allow"], {"drop": ["athens", "delphi", "sparta"]})
+    monkeypatch.setattr(ProcessRuntime, "failed_jobs", lambda *_: {})  # the fixture runs the controller
     with running_processes():
         release("true")
         assert sync(mesh, "athens", "delphi", code=0)["serving"]["notes@athens"] == "current"
