@@ -24,7 +24,7 @@ from gitmesh.core.model.frozen_text import (
 )
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.report.rollouts import ROLLOUT_REASONS
-from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
+from gitmesh.report.status import APPLIED, FAILED, STARTING, STOPPED, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, describe_losses
 from gitmesh.report.wording import join_with_and, short_time
 
@@ -101,7 +101,10 @@ def causes_of(status: MeshStatus) -> list[Cause]:
         root = links.root(each)
         follow.setdefault(root, []).extend([each] * (each != root))
     serves: dict[str, list[Use]] = {}
+    states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
     for use in status.uses:
+        if states.get(use.consumer) == STOPPED:
+            continue
         for provider in (use.provider, subject_node(use.provider)):
             serves.setdefault(provider, []).append(use)
     causes = [_build_cause(root, rest, serves.get(root.subject, ())) for root, rest in follow.items()]

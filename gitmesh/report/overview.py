@@ -197,6 +197,8 @@ class Overview(Struct, frozen=True, dict=True):
             parts.append(f"paused: {join_with_and(paused)}")
         if waiting:
             parts = [*(parts or ["nothing is wrong"]), f"waiting for {join_with_and(waiting)}"]
+        if not parts and STOPPED in self.states.values():
+            return "all services are healthy or stopped"
         return "; ".join(parts) or "all services are healthy"
 
 

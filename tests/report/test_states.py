@@ -60,6 +60,12 @@ def test_stopped_service_is_listed_and_leaves_its_node_healthy() -> None:
     assert f"stopped: {APPS[0]}" in render(overview)
 
 
+def test_stopped_service_is_not_down_when_its_provider_is_lost() -> None:
+    overview = build_overview(athens=unreachable_conditions(Reason.NODE_UNREACHABLE, APPS[1:]))
+    assignments = {**overview.status.nodes[0].assignments, APPS[0]: STOPPED}
+    assert with_node(overview, "athens", assignments=assignments).down == list(APPS[1:])
+
+
 def test_disabled_backups_are_noted_without_an_alert() -> None:
     overview = Overview.of(replace(build_overview().status, lacks_backup_settings=True))
     assert "gitmesh backup enable" in render(overview)

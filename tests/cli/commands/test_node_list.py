@@ -65,7 +65,6 @@ def test_status_notes_that_backups_are_off(mesh: MeshSetup) -> None:
 )
 def test_output_fits_the_terminal(mesh: MeshSetup, command: str, no_colour: str) -> None:
     output = run_in_terminal(mesh, command, no_colour)
-    print(output[:1800])
     assert max(map(len, click.unstyle(output).splitlines())) <= 80
     assert (click.style("healthy", fg="green") in output) == (not no_colour)
 
