@@ -12,14 +12,20 @@ from typing import Any
 from unittest.mock import Mock
 
 import click
+import jsonschema
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.sync import SyncOutput
 from tests.cli.commands.test_add import write_script
+from tests.cli.commands.test_sync import mesh
+from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
+from tests.world import World
 
+__all__ = ["mesh"]
 pytestmark = pytest.mark.integration
 
 SET = "set gitea@athens workers 4"
@@ -163,6 +169,24 @@ def test_repeating_continues_after_ctrl_c(clone: Path) -> None:
         assert CliRunner().invoke(cli, f"{SET} --sync").exit_code
     run(f"{SET} --sync")
     assert GITEA in pushed(clone)
+
+
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("follows_hint", [False, True])
+def test_an_edit_is_deployed_by_its_flag_or_its_hint(
+    mesh: World, follows_hint: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for node in ("athens", "sparta"):
+        (mesh.mesh / f"assignments/{node}/notes.yaml").unlink()
+    monkeypatch.chdir(mesh.mesh)
+    hint = gitmesh("assign", "notes", "athens").stdout.partition("next: gitmesh ")[2]
+    done = gitmesh(*(hint if follows_hint else "assign notes athens --sync").split(), "--format=json")
+    parsed = json.loads(done.stdout)
+    schema = asset("schemas") / ("synced.json" if follows_hint else "edited.json")
+    jsonschema.validate(parsed, json.loads(schema.read_text()))
+    outcome = parsed if follows_hint else parsed["sync"]
+    assert (done.exit_code, outcome["result"], list(outcome["unreachable"])) == (1, "incomplete", ["sparta"])
+    assert b"notes@athens" in mesh.deployed()["nodes/athens/declaration.json"]
 
 
 def test_the_title_has_no_value(clone: Path) -> None:

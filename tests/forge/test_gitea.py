@@ -172,7 +172,7 @@ def test_only_a_passing_pull_request_merges(
         (clone / title).touch()
         proposal = publish_edit(OperatorClone(clone), title, [title], check=False)
         assert proposal and proposal.url == f"{origin.url}/pulls/{number}"
-        assert git(clone, "rev-parse", proposal.branch) in origin.call("GET", f"/pulls/{number}")["body"]
+        assert "gitmesh plan" in origin.call("GET", f"/pulls/{number}")["body"]
         assert runner.run_next().passed == (title == "good")
     for force in (False, True):
         with pytest.raises(ForgeError, match="status checks"):
