@@ -41,7 +41,7 @@ COMMANDS = {
     },
     "Configure services": {
         "assign": "gitmesh.cli.commands.assign:assign",
-        "remove": "gitmesh.cli.commands.unassign:remove",
+        "remove": "gitmesh.cli.commands.remove:remove",
         "unassign": "gitmesh.cli.commands.unassign:unassign",
         "set": "gitmesh.cli.commands.set:set_value",
         "pin": "gitmesh.cli.commands.pin:pin",

@@ -183,7 +183,7 @@ def test_repinning_reports_whether_data_moves(mesh, release, note):
     assert note in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
 
 
-@pytest.mark.parametrize("name", ["gitea@athens", "gitea/gitea:1.24"])
+@pytest.mark.parametrize("name", ["modules/gitea", "gitea/gitea:1.24"])
 def test_an_image_command_names_the_module_that_was_meant(mesh, name):
     assert "did you mean `gitea`?" in gitmesh("image", "update", name).output
 
@@ -445,4 +445,4 @@ def test_a_purge_of_an_assignment_names_its_orphans(tmp_path):
     deploy(world)
     gitmesh("unassign", "gitea", "athens", "--repo", world.mesh)
     deploy(world)
-    assert "data is listed as o1, o2" in gitmesh("purge", "gitea@athens", "--repo", world.mesh).output
+    assert "o2 (gitea@athens.data)" in gitmesh("purge", "gitea@athens", "--repo", world.mesh).output

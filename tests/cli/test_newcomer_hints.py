@@ -6,15 +6,12 @@ import json
 import re
 import shlex
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
-from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import write_mesh
-from tests.world import World, git
 
 APP = "modules/app/module.yaml"
 CONTAINER = "module: app\ncontainers:\n  app:\n    image: docker.io/example/app:1.0@sha256:…\n    "
@@ -30,28 +27,6 @@ def suggested_yaml(kind: str = "refusals") -> list[str]:
     """Return the quoted snippets in the first fix that `check` prints."""
     first = json.loads(gitmesh("check", "--format", "json").stdout)[kind][0]
     return re.findall("`(.+?)`", first["answers"][0]["text"])
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("command", ["deploy", "pull"])
-def test_node_command_on_a_workstation(
-    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
-) -> None:
-    for key in ("origin", "mailbox"):
-        world.edit("mesh.yaml", [key], world.origin)
-    world.commit_push()
-    git(world.mesh, "branch", "--set-upstream-to=origin/main")
-    world.deploy()
-    world.pull("delphi")
-    monkeypatch.chdir(world.mesh)
-    monkeypatch.setattr("time.time", lambda: float(world.now))
-    monkeypatch.setattr(Waker, "wake", Mock())
-    hint = gitmesh(command, "--root", tmp_path / "laptop").output.partition("try: ")[2]
-    *git_steps, last = map(shlex.split, hint.split("&&"))
-    for step in git_steps:
-        git(world.mesh, *step[1:])
-    done = gitmesh(*last[1:], "delphi", "--wait", "0", "--format", "json")
-    assert done.exit_code in (0, 75) and "error" not in json.loads(done.stdout), done.output
 
 
 def test_move_to_misspelt_node(mesh: Path) -> None:

@@ -11,6 +11,7 @@ from click.testing import Result
 
 from gitmesh.api import InvalidArgumentError, Workspace
 from gitmesh.app.names import matching_ids
+from gitmesh.app.nodes.access import names_service
 from gitmesh.repo.yaml.document import read
 from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
@@ -91,6 +92,12 @@ def test_empty_or_contradictory_node_is_rejected(tmp_path: Path, command: str) -
 )
 def test_omitted_parts_match_any(name: str, count: int) -> None:
     assert len(matching_ids(name, ["a@x.db", "a@x.key", "a@y.db", "ab@x.db"])) == count
+
+
+@pytest.mark.parametrize(("name", "is_service"), [("gitea", True), ("athens", False), ("caddy", False)])
+def test_node_takes_precedence_in_node_commands(tmp_path: Path, name: str, is_service: bool) -> None:
+    write_mesh(tmp_path, nodes__caddy="address: 10.7.0.14\n")
+    assert names_service(name, tmp_path, tmp_path) is is_service
 
 
 def test_api_takes_the_same_names(tmp_path: Path) -> None:

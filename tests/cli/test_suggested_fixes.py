@@ -88,7 +88,7 @@ def test_move_of_a_module_to_a_node_needs_a_single_assignment(mesh: Path) -> Non
     assert gitmesh("move", "gitea", "delphi").exit_code == 0
     assert (mesh / "assignments/delphi/gitea.yaml").exists() and not (mesh / GITEA).exists()
     write_mesh(mesh, {GITEA: ""})
-    assert "try: gitmesh move gitea@NODE sparta" in gitmesh("move", "gitea", "sparta").output
+    assert "gitea@athens, gitea@delphi" in gitmesh("move", "gitea", "sparta").output
 
 
 @pytest.mark.parametrize("command", ["check", "plan HEAD"])

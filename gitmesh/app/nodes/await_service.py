@@ -66,7 +66,7 @@ def await_service(
 def _not_ready_error(id_: str, why: str) -> CommandError:
     """Return an error with the commands that undo the assignment or continue waiting."""
     module, _, node = id_.partition("@")
-    undo = f"gitmesh remove {module}@{node}, then commit and push (the data is kept)"
+    undo = f"gitmesh remove {id_} --sync (the data is kept)"
     return CommandError(
         f"{why}\nto undo: {undo}\nto continue waiting:",
         shlex.join(("gitmesh", "add", module, "--node", node)),

@@ -23,7 +23,8 @@ def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:
     mesh = checkout.mesh
     if "@" in name or "@" in to:
         return move_assignment(checkout, name, to)
-    if f"modules/{to}/module.yaml" in checkout.files or name in mesh.nodes.keys() - mesh.modules.keys():
+    nodes = {*mesh.nodes, *map(node_of, mesh.assignments)}
+    if f"modules/{to}/module.yaml" in checkout.files or name in nodes - mesh.modules.keys():
         return rename_module(checkout, name, to)
     if to in mesh.nodes:
         return move_assignment(checkout, name, to)

@@ -1,64 +1,27 @@
-"""`gitmesh remove` and its older spelling `unassign`: remove an assignment and keep its data."""
+"""`gitmesh unassign`: the older spelling of `gitmesh remove`."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 import click
-from msgspec.structs import replace
 
 from gitmesh.app.names import with_node
-from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.assignment_edits import unassign_module
-from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
+from gitmesh.cli.commands.remove import confirm_and_remove
 from gitmesh.cli.options import format_option, repo_option
-from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import pr_option
-
-_name_argument = click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.services)
-_yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-
-
-@click.command(epilog="Example: gitmesh remove gitea")
-@_name_argument
-@_yes_option
-@pr_option
-@repo_option
-@format_option
-def remove(module: str, yes: bool, repo: Path | None, form: str) -> None:
-    """Remove a service from the mesh.
-
-    Its directories and databases are kept until you delete them with `gitmesh purge`. Its volumes are deleted
-    when the change is deployed. The command names them, and asks for confirmation in a terminal.
-
-    If other services still need this service, lists them and exits with 3. Services that use it only through
-    `auto-use` are disconnected if it is their last provider.
-    """
-    with report_errors_as(form):
-        _remove(module, repo, form, yes=yes)
 
 
 @click.command(epilog="Example: gitmesh unassign gitea athens")
-@_name_argument
+@click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.services)
 @click.argument("node", required=False, shell_complete=completers.assigned_nodes)
-@_yes_option
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @pr_option
 @repo_option
 @format_option
 def unassign(module: str, node: str | None, yes: bool, repo: Path | None, form: str) -> None:
     """Remove a service, like `gitmesh remove`."""
     with report_errors_as(form):
-        _remove(with_node(module, node), repo, form, yes=yes)
-
-
-def _remove(name: str, repo: Path | None, form: str, *, yes: bool) -> None:
-    checkout = open_to_edit(repo)
-    assignment = require_assignment(checkout, name)
-    edit = unassign_module(checkout, assignment)
-    if is_interactive() and form == "text" and not yes:
-        click.confirm("\n".join((*edit.notes, f"Remove {assignment.id}?")), abort=True)
-        edit = replace(edit, notes=())
-    save_and_print(edit, form)
+        confirm_and_remove(with_node(module, node), repo, form, yes=yes)

@@ -14,7 +14,7 @@ from click.testing import CliRunner, Result
 
 from gitmesh import fsops
 from gitmesh.app.workspace import save_edits as written
-from gitmesh.cli.commands import assign, unassign
+from gitmesh.cli.commands import assign, remove
 from gitmesh.cli.main import cli, main
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey
@@ -50,7 +50,7 @@ def write_supplied_secret(mesh: Path, name: str) -> None:
 
 @pytest.fixture
 def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    for command in (assign, unassign):
+    for command in (assign, remove):
         monkeypatch.setattr(command, "is_interactive", lambda: True)
 
 

@@ -86,7 +86,7 @@ def test_abandon_lasts_until_next_rotation(rotated: RotationMesh) -> None:
     ("words", "told"),
     [
         (["gitea@athens.databse"], "did you mean"),
-        (["gitea@athens"], "this assignment's secrets: gitea@athens.database, "),
+        (["gitea@athens"], "gitea@athens.admin, gitea@athens.database, "),
         (["--all-of", "gitea@athens"], "provides no login"),
         ([], "no secret was specified"),
         (["gitea@athens.key"], "does not accept a new value"),

@@ -9,10 +9,12 @@ from unittest.mock import Mock
 
 import jsonschema
 import pytest
+from click.testing import CliRunner
 
 from gitmesh.app.nodes import lost_history, mesh_status, sync_rounds
 from gitmesh.app.nodes.waker import START_DEPLOY, Waker
 from gitmesh.assets import asset
+from gitmesh.cli.main import cli
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.fleet import ProcessRuntime, running_processes
 from tests.real import PROJECT
@@ -231,3 +233,29 @@ def test_hints_on_a_forge_do_not_push_to_main(mesh: World) -> None:
     git(mesh.mesh, "switch", "-qc", "rename")
     on_branch = edit("b.example.org")
     assert "git push -u origin HEAD" in on_branch and "git switch" not in on_branch
+
+
+@pytest.mark.parametrize("command", ["deploy", "pull"])
+def test_node_commands_on_a_workstation_suggest_sync(
+    mesh: World, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    mesh.commit_push()
+    git(mesh.mesh, "branch", "--set-upstream-to=origin/main")
+    monkeypatch.chdir(mesh.mesh)
+    hint = gitmesh(command, "--root", mesh.mesh.parent / "laptop").output.partition("try: ")[2]
+    *git_steps, last = (step.split()[1:] for step in hint.split("&&"))
+    for step in git_steps:
+        git(mesh.mesh, *step)
+    done = gitmesh(*last, "notes@athens")
+    assert done.exit_code == 0, (done.output, done.exception)
+
+
+def test_setting_a_secret_takes_one_command(mesh: World) -> None:
+    (mesh.mesh / "assignments/sparta/notes.yaml").unlink()
+    mesh.commit_push()
+    git(mesh.mesh, "config", "user.name", "operator")
+    git(mesh.mesh, "config", "user.email", "operator@example.org")
+    words = ["set", "notes@athens", "env.TOKEN", "--secret", "--sync", "--repo", str(mesh.mesh)]
+    done = CliRunner().invoke(cli, words, input="GMCANARY0123456789\n")
+    assert done.exit_code == 0 and "GMCANARY" not in done.output, (done.output, done.exception)
+    assert "handed/notes-athens-token.yaml" in mesh.deployed()
