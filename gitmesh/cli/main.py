@@ -115,7 +115,7 @@ EVERYDAY = {
     "remove": "Remove a service from the mesh.",
     "backup": "Enable, take and list encrypted backups.",
     "restore": "Restore a service from a backup or a dump.",
-    "node": "Add, rename, pause, replace and revoke nodes.",
+    "node": "List, add, rename, pause, replace and revoke nodes.",
 }
 """The default help, which fits a 24-line terminal. Repeating the summaries avoids importing the commands."""
 
