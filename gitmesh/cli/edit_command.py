@@ -59,6 +59,7 @@ class EditCommand(Struct, frozen=True):
         return log
 
     def run_and_publish(self, *, sync: bool, pr: bool) -> None:
+        from gitmesh.app.workspace.publish import affected_services
         from gitmesh.cli.output.published import awaiting_merge
         from gitmesh.cli.output.sync import sync_with_progress
 
@@ -67,11 +68,9 @@ class EditCommand(Struct, frozen=True):
             clone = OperatorClone(open_settings(self.options["repo"]).folder)
             paths, document = self._edit(clone, pr=pr)
             proposal = self._publish(clone, paths, sync=sync, pr=pr)
-            if proposal:
-                outcome = awaiting_merge(clone, proposal)
-            else:
-                is_awaited = sync and clone.branch() == "main"
-                outcome = sync_with_progress(clone.folder, (), _WAIT_MINUTES) if is_awaited else None
+            outcome = awaiting_merge(clone, proposal) if proposal else None
+            if sync and proposal is None and clone.branch() == "main":
+                outcome = sync_with_progress(clone.folder, affected_services(clone, paths), _WAIT_MINUTES)
 
         if self.form == "json":
             synced = {"sync": outcome.document} if sync and outcome else {}

@@ -14,12 +14,14 @@ from gitmesh.app.workspace.last_edit import uncommitted_edit
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.app.workspace.origin import moved_origin_error
+from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
 from gitmesh.app.workspace.save_edits import COMMIT_AND_SYNC, WriteLog
 from gitmesh.repo.git.tree import open_tree, unadded_files
 from gitmesh.trust.documents import MOVED_REF
 
 _PUSH_ATTEMPTS = 3
+_SERVICE_FOLDERS = ("assignments/", "spreads/", "values/", "modules/", "handed/")
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 
@@ -132,6 +134,18 @@ def push_main(clone: OperatorClone) -> bool:
             "fix the problem, then run the command again"
         )
     return done.returncode == 0
+
+
+def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]:
+    """Return the assignments that HEAD changes by editing `paths`, or [] if the whole mesh is concerned."""
+    if not paths or not all(path.startswith(_SERVICE_FOLDERS) for path in paths):
+        return []
+    try:
+        change = plan_checkout(open_mesh(clone.folder, "HEAD"), "HEAD^")
+    except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too
+        return []
+    planned = {each.assignment for on_node in change.plan.nodes.values() for each in on_node}
+    return sorted(planned & {*change.base.mesh.assignments, *change.head.mesh.assignments})
 
 
 def _check_head(clone: OperatorClone) -> None:
