@@ -251,11 +251,13 @@ def test_node_commands_on_a_workstation_suggest_sync(
 
 
 def test_setting_a_secret_takes_one_command(mesh: World) -> None:
-    (mesh.mesh / "assignments/sparta/notes.yaml").unlink()
     mesh.commit_push()
+    mesh.deploy()
+    for _ in range(3):
+        mesh.round()
     git(mesh.mesh, "config", "user.name", "operator")
     git(mesh.mesh, "config", "user.email", "operator@example.org")
     words = ["set", "notes@athens", "env.TOKEN", "--secret", "--sync", "--repo", str(mesh.mesh)]
     done = CliRunner().invoke(cli, words, input="GMCANARY0123456789\n")
-    assert done.exit_code == 0 and "GMCANARY" not in done.output, (done.output, done.exception)
+    assert done.exit_code == 0 and "GMCANARY" not in done.output, done.output
     assert "handed/notes-athens-token.yaml" in mesh.deployed()
