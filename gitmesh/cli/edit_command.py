@@ -19,7 +19,7 @@ from gitmesh.app.workspace.last_edit import redoing, remember_edit, uncommitted_
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.save_edits import WriteLog, recording_writes
 from gitmesh.cli.options import Command
-from gitmesh.cli.output.commit_hints import PROPOSING, SYNCING, is_proposing
+from gitmesh.cli.output.commit_hints import PAUSING, PROPOSING, SYNCING, is_proposing
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import exit_refused
 
@@ -63,14 +63,17 @@ class EditCommand(Struct, frozen=True):
         from gitmesh.cli.output.published import awaiting_merge
         from gitmesh.cli.output.sync import sync_with_progress
 
-        click.get_current_context().meta.update({PROPOSING: True, SYNCING: sync})
+        meta = click.get_current_context().meta
+        meta.update({PROPOSING: True, SYNCING: sync})
         with report_errors_as(self.form):
             clone = OperatorClone(open_settings(self.options["repo"]).folder)
             paths, document = self._edit(clone, pr=pr)
             proposal = self._publish(clone, paths, sync=sync, pr=pr)
             outcome = awaiting_merge(clone, proposal) if proposal else None
-            if sync and proposal is None and clone.branch() == "main":
-                outcome = sync_with_progress(clone.folder, affected_services(clone, paths), _WAIT_MINUTES)
+            if sync and proposal is None:
+                paused = meta.get(PAUSING, "")
+                names = [paused] if paused else affected_services(clone, paths)
+                outcome = sync_with_progress(clone.folder, names, _WAIT_MINUTES, paused)
 
         if self.form == "json":
             synced = {"sync": outcome.document} if sync and outcome else {}
@@ -118,7 +121,8 @@ class EditCommand(Struct, frozen=True):
     def _publish(self, clone: OperatorClone, paths: set[str], *, sync: bool, pr: bool) -> PushedBranch | None:
         from gitmesh.app.workspace.publish import CommitRefusedError, publish_edit
 
-        if not paths:
+        # A branch may already have the edit, which then still awaits its merge.
+        if not paths and not (sync and clone.unpushed()):
             click.echo("no files changed, so nothing was pushed", err=True)
             return None
         title = _commit_title()
@@ -127,7 +131,7 @@ class EditCommand(Struct, frozen=True):
             proposal = publish_edit(clone, title, paths, check=sync, pull_request=pr)
         except CommitRefusedError as error:
             effect = "nothing was pushed"
-            if not self.node_file:
+            if paths and not self.node_file:
                 clone.discard(paths)
                 effect = "the edit was undone; to combine it with other edits, omit --sync"
             exit_refused(error.checked.refusals, error.checked.checkout.files, self.form, effect)

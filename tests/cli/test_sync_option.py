@@ -133,6 +133,19 @@ def test_a_file_with_other_changes_needs_sync_commit(clone: Path) -> None:
     assert pushed(clone) == [f"Update {GITEA}", GITEA]
 
 
+def test_a_plaintext_password_is_pushed_only_in_the_operators_own_commit(clone: Path) -> None:
+    exposing = "set gitea@athens title=postgres://app:Tulip0123xq@db/app"
+    refused = run(f"{exposing} --sync", 3)
+    assert [each["code"] for each in refused["refusals"]] == ["secret-exposed"]
+    assert "Tulip" not in str(refused) and not git(clone, "status", "-s")
+    run(exposing)
+    run("sync --commit", 3)
+    assert not pushed(clone)
+    commit(clone)
+    run("sync --commit")
+    run("move gitea@athens delphi --sync")
+
+
 def test_sync_commit_keeps_refused_work(clone: Path) -> None:
     (clone / GITEA).write_text("nonsense: 1\n")
     run("sync --commit", 3)

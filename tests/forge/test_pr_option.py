@@ -74,6 +74,12 @@ def test_edits_on_a_branch_share_a_pull_request_on_the_forge_of_main(clone: Path
     assert git(clone, "status", "-sb") == "## topic...origin/topic"
 
 
+def test_repeating_an_unmerged_edit_still_awaits_its_merge(clone: Path) -> None:
+    git(clone, "switch", "-qc", "topic")
+    first = run_with_pr(clone, f"{SET} --sync", code=75)
+    assert run_with_pr(clone, f"{SET} --sync", code=75) == first
+
+
 def test_other_work_is_never_published(clone: Path) -> None:
     (clone / "nodes/corinth.yaml").write_text("address: 10.7.0.14\n")
     assert git(clone, "diff", "--name-only", "main", run_with_pr(clone, SET)["branch"]) == ASSIGNMENT

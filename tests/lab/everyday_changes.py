@@ -29,7 +29,8 @@ def check_everyday_changes(lab: Lab, change: Callable[[str], object]) -> None:
     """
 
     def inside(script: str) -> str:
-        return run_on_laptop(lab, f"cd example && gitmesh exec gitea -- bash -c '{script}'").said.strip()
+        output = run_on_laptop(lab, f"cd example && gitmesh exec gitea -- bash -c '{script}'").said
+        return output.strip().rpartition("\n")[2]  # warnings on standard error come first
 
     def running_image(node: str) -> str:
         listing = f"podman ps --no-trunc --filter 'name=^{_CONTAINER}$' --format '{{{{.Image}}}}'"
@@ -42,8 +43,8 @@ def check_everyday_changes(lab: Lab, change: Callable[[str], object]) -> None:
 
     old = running_image(SECOND)
     definition = run_on_laptop(lab, "cat example/modules/gitea/module.yaml").said
-    new = publish_patch(lab[SECOND], re.findall(r"image: (\S+)", definition)[0], "28.4.2")
-    change("gitmesh image set gitea 28.4.2 --sync")
+    new = publish_patch(lab[SECOND], re.findall(r"image: (\S+)", definition)[0], "28.4.2-rootless")
+    change("gitmesh image set gitea 28.4.2-rootless --sync")
     assert new.partition("@")[2] in running_image(SECOND)
     change("gitmesh rollback gitea --sync")
     assert running_image(SECOND) == old

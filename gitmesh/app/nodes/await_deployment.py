@@ -29,6 +29,7 @@ class Outcome(StrEnum):
     """How a wait ended (schemas/synced.json)."""
 
     HEALTHY = "healthy"
+    PAUSED = "paused"
     FAILED = "failed"
     REFUSED = "refused"
     AWAITS_APPROVAL = "awaits-approval"
@@ -141,5 +142,7 @@ def _progress(round_: Round) -> Iterator[str]:
             yield describe_cause(cause) + f" (and {len(cause.alike)} more)" * bool(cause.alike)
         elif condition.reason is Reason.ROLLED_BACK and cause.follow:
             yield f"{condition.subject} failed, and its previous version is starting"
+        elif is_deployed(round_.status) and not round_.awaited:
+            yield describe_cause(cause)  # other work, such as a transfer, may delay the outcome for hours
     for id_ in round_.leaving:
         yield f"{id_} is not removed yet"

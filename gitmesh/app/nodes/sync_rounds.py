@@ -49,6 +49,11 @@ class Round(Struct, frozen=True):
                 found += [each for each in cause.follow if each.subject == cause.condition.subject]
         return found
 
+    def has_paused(self, node: str) -> bool:
+        """Return whether the node is paused and reachable. Status shows a pause before the node has it."""
+        is_paused = any(each.node == node and each.paused for each in self.status.nodes)
+        return is_paused and node not in self.unreachable
+
     def main_is(self, reason: Reason) -> bool:
         return any((each.subject, each.reason) == (MAIN, reason) for each in self.status.conditions)
 

@@ -5,18 +5,23 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.check import CheckedMesh, check_checkout
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.git_hints import mesh_files_among
 from gitmesh.app.workspace.last_edit import uncommitted_edit
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.app.workspace.origin import moved_origin_error
+from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
 from gitmesh.app.workspace.save_edits import COMMIT_AND_SYNC, WriteLog
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.refusal import Fix, Refusal
 from gitmesh.repo.git.tree import open_tree, unadded_files
 from gitmesh.trust.documents import MOVED_REF
 
@@ -31,7 +36,7 @@ class PushFailedError(CommandError):
 
 
 class CommitRefusedError(RefusedError):
-    """The commit would not deploy, so it was not pushed."""
+    """The commit would not deploy or may expose a password, so it was not pushed."""
 
     def __init__(self, checked: CheckedMesh) -> None:
         super().__init__("the mesh is refused with this change, so nothing was pushed", "gitmesh check")
@@ -90,7 +95,7 @@ def publish_edit(
         try:
             with clone.tentative_commit(title, paths):
                 if check:
-                    _check_head(clone)
+                    _check_head(clone, is_new=bool(paths))
                 return push_or_propose(clone, title, pull_request=pull_request)
         except PushFailedError:
             is_reachable = clone.run_git("fetch", "--quiet", "origin").returncode == 0
@@ -144,15 +149,32 @@ def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]
         change = plan_checkout(open_mesh(clone.folder, "HEAD"), "HEAD^")
     except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too
         return []
-    planned = {each.assignment for on_node in change.plan.nodes.values() for each in on_node}
-    return sorted(planned & {*change.base.mesh.assignments, *change.head.mesh.assignments})
+    return sorted(change.plan.affected & {*change.base.mesh.assignments, *change.head.mesh.assignments})
 
 
-def _check_head(clone: OperatorClone) -> None:
+def _check_head(clone: OperatorClone, *, is_new: bool) -> None:
     """Check the commit itself, because uncommitted files can both hide and cause refusals."""
-    checked = check_checkout(merge_with_deployed(open_mesh(clone.folder, "HEAD").fetched()))
+    head = open_mesh(clone.folder, "HEAD").fetched()
+    checked = check_checkout(merge_with_deployed(head))
     if checked.refusals:
         raise CommitRefusedError(checked)
+    if is_new and (passwords := _added_passwords(head)):
+        raise CommitRefusedError(replace(checked, refusals=passwords))
+
+
+def _added_passwords(head: Checkout) -> tuple[Refusal, ...]:
+    """Return refusals for the plaintext passwords that HEAD adds. A warning would come too late."""
+
+    def setting(warning: Refusal) -> tuple[object, ...]:
+        return module_of(warning.subject), warning.at.keys  # without the node, which a move changes
+
+    if not (found := plaintext_password_warnings(head.mesh)):
+        return ()
+    parent = open_mesh(head.folder, "HEAD^", quiet=True)
+    known = set(map(setting, plaintext_password_warnings(parent.mesh)))
+    added = [each for each in found if setting(each) not in known]
+    override = Fix(f"if it is not a secret, commit the change with git, then run `{COMMIT_AND_SYNC}`")
+    return tuple(replace(each, answers=(*each.answers, override)) for each in added)
 
 
 def _uncommitted_mesh_files(clone: OperatorClone) -> set[str]:

@@ -139,7 +139,7 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     is_elsewhere = not Path.cwd().is_relative_to(folder.resolve())
     start = f"next: cd {shlex.quote(str(folder))} && " if is_elsewhere else "next: "
     if branch and reviewed_forge(folder):
-        return safe(f"{start}{COMMIT_AND_SYNC}  # opens a pull request")
+        return safe(f"{start}{COMMIT_AND_SYNC}  # opens a pull request if main is protected")
     if branch == MAIN and is_pushed and "trust/1.root.json" in after.files:
         return safe(f"{start}{COMMIT_AND_SYNC}")
     if not branch:

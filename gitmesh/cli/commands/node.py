@@ -44,7 +44,7 @@ from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
-from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
+from gitmesh.cli.output.commit_hints import PAUSING, is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import offer_ufw_rules, print_enrolment, print_step
@@ -317,6 +317,7 @@ def pause(
         return
     with report_errors_as(form):
         save_and_print(pause_node(open_to_edit(repo), name, reason, until), form)
+    click.get_current_context().meta[PAUSING] = name
 
 
 @node.command(epilog="Example: gitmesh node resume athens")

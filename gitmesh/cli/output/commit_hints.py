@@ -4,6 +4,8 @@ import click
 
 PROPOSING = "gitmesh.proposing"
 SYNCING = "gitmesh.syncing"
+PAUSING = "gitmesh.pausing"
+"""The context key of the node that the edit pauses, for which --sync expects that state."""
 
 
 def is_proposing() -> bool:

@@ -18,13 +18,14 @@ from gitmesh.report.serving import serving_versions
 
 _VERDICTS = {
     "healthy": "main is deployed and healthy",
+    "paused": "main is deployed, and the node is paused",
     "failed": "sync failed; see the problems above",
     "refused": "main was refused, so the nodes keep the previous deployment",
     "awaits-approval": "main is waiting for approval\n  try: gitmesh approve && gitmesh sync",
     "incomplete": "main is not applied everywhere yet\n  try: gitmesh status --watch",
     "timed-out": "the wait timed out, and the deployment continues\n  try: gitmesh sync",
 }
-_EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.REFUSED: 3}
+_EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.PAUSED: 0, Outcome.REFUSED: 3}
 
 
 class SyncOutput(Struct, frozen=True):
@@ -35,8 +36,11 @@ class SyncOutput(Struct, frozen=True):
     exit_code: int
 
 
-def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int) -> SyncOutput:
-    """Deploy main and wait, printing progress to standard error. Raises `CommandError`."""
+def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int, paused: str = "") -> SyncOutput:
+    """Deploy main and wait, printing progress to standard error. Raises `CommandError`.
+
+    `paused` is a node that main is meant to pause.
+    """
     began = monotonic()
 
     def print_progress(line: str) -> None:
@@ -48,6 +52,8 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int) ->
         click.echo("\nthe deployment continues\nto resume waiting: gitmesh sync", err=True)
         raise
 
+    if outcome is Outcome.INCOMPLETE and last.has_paused(paused):
+        outcome = Outcome.PAUSED
     result = WaitResult(outcome, last, names)
     overview = result.overview
     sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}

@@ -29,6 +29,7 @@ from gitmesh.core.model.health import (
     rollback_obstacle,
     upgrading_containers,
 )
+from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import LEFT, ApplyResult, apply, directories_of
@@ -58,6 +59,8 @@ class FailingAssignment(Struct, frozen=True):
     since: int
     rolled_back: bool
     no_rollback_reason: str = ""
+    running_tags: tuple[str, ...] = ()
+    """The image tags of the version that runs now."""
 
 
 class ApplySummary(PartialStruct, frozen=True):
@@ -550,6 +553,7 @@ def _build_summary(
         new, watch = newest.assignments.get(id_), history.stands
         bad = history.bad.get(watch.digest if new is None else new.digest)
         if bad is not None:
+            containers = chosen.runs[id_].spec.containers if id_ in chosen.runs else {}
             failing.append(
                 FailingAssignment(
                     assignment=id_,
@@ -558,6 +562,7 @@ def _build_summary(
                     since=bad.since,
                     rolled_back=id_ in chosen.bundles,
                     no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
+                    running_tags=tuple(dict.fromkeys(tag_of(each.image) for each in containers.values())),
                 )
             )
         if id_ in chosen.held:  # a held version must still confirm rotated secrets

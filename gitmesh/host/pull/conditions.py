@@ -76,7 +76,8 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             )
     for each in summary.failing:
         if each.rolled_back:
-            message = f"failed in deploy {each.deploy} and was rolled back: {each.why}"
+            version = f" (now on version {', '.join(each.running_tags)})" if each.running_tags else ""
+            message = f"failed in deploy {each.deploy} and was rolled back{version}: {each.why}"
             error = ApplyFailure(
                 each.assignment,
                 f"failed in deploy {each.deploy} and was rolled back to the last working version: "

@@ -113,11 +113,12 @@ def test_move_is_incomplete_while_the_old_node_runs_the_service(mesh: World) -> 
 def test_unhealthy_release_is_awaited_until_the_previous_version_serves(
     mesh: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def release(check: str) -> None:
+    def release(check: str, image: str) -> None:
         health = f"health: {{command: ['{check}'], within: 70s}}"
+        definition = NOTES.replace("notes:1@sha256:a", image)
         mesh.write(
             "modules/notes/module.yaml",
-            f"{NOTES}    command: [sh, -c, 'echo; exec sleep 300']\n    {health}\n",
+            f"{definition}    command: [sh, -c, 'echo; exec sleep 300']\n    {health}\n",
         )
         mesh.commit_push()
 
@@ -126,12 +127,20 @@ def test_unhealthy_release_is_awaited_until_the_previous_version_serves(
     mesh.edit("mesh.yaml", ["allow"], {"drop": ["athens", "delphi", "sparta"]})
     monkeypatch.setattr(ProcessRuntime, "failed_jobs", lambda *_: {})  # the fixture runs the controller
     with running_processes():
-        release("true")
+        release("true", "notes:1.0.1@sha256:b")
         assert sync(mesh, "athens", "delphi", code=0)["serving"]["notes@athens"] == "current"
-        release("false")
+        release("false", "notes:1.0.2@sha256:c")
         parsed = sync(mesh, "notes@athens", code=1)
     assert [each["reason"] for each in parsed["status"]["causes"]] == ["rolled-back"]
     assert parsed["serving"] == {"notes@athens": "previous"}
+    assert "1.0.1" in parsed["status"]["causes"][0]["message"]
+
+
+@pytest.mark.parametrize(("node", "code", "result"), [("athens", 0, "paused"), ("sparta", 1, "incomplete")])
+def test_a_pause_succeeds_once_its_node_has_it(mesh: World, node: str, code: int, result: str) -> None:
+    pause = f"node pause {node} --reason repair --until 2099-01-01 --sync --format=json"
+    done = gitmesh(*pause.split(), "--repo", mesh.mesh)
+    assert (done.exit_code, json.loads(done.stdout)["sync"]["result"]) == (code, result)
 
 
 def test_unpushed_and_refused_commits_are_not_reported_as_deployed(mesh: World) -> None:
@@ -227,12 +236,12 @@ def test_hints_on_a_forge_do_not_push_to_main(mesh: World) -> None:
 
     mesh.edit("mesh.yaml", ["forge"], {"kind": "gitea", "url": "https://forge.example.org/acme/mesh"})
     mesh.commit_push()
-    assert "git switch -c" in edit("a.example.org")
+    assert "gitmesh sync --commit" in edit("a.example.org")
     git(mesh.mesh, "commit", "-qam", "Rename")
     assert sync(mesh, code=1)["error"]["command"].startswith("git switch -c")
     git(mesh.mesh, "switch", "-qc", "rename")
     on_branch = edit("b.example.org")
-    assert "git push -u origin HEAD" in on_branch and "git switch" not in on_branch
+    assert "gitmesh sync --commit" in on_branch and "git switch" not in on_branch
 
 
 @pytest.mark.parametrize("command", ["deploy", "pull"])
@@ -252,9 +261,6 @@ def test_node_commands_on_a_workstation_suggest_sync(
 
 def test_setting_a_secret_takes_one_command(mesh: World) -> None:
     mesh.commit_push()
-    mesh.deploy()
-    for _ in range(3):
-        mesh.round()
     git(mesh.mesh, "config", "user.name", "operator")
     git(mesh.mesh, "config", "user.email", "operator@example.org")
     words = ["set", "notes@athens", "env.TOKEN", "--secret", "--sync", "--repo", str(mesh.mesh)]
