@@ -39,7 +39,8 @@ def locate_database(
 def _select_database(name: str, databases: Sequence[Database], where: str) -> Database:
     """Return the one database whose requirement, assignment, module or name is `name`, or raise an error."""
     by_id = {each.to: each for each in databases}
-    found = {*matching_ids(name, by_id), *(each.to for each in databases if each.name == name)}
+    matching = matching_ids(name, by_id)
+    found = [each.to for each in databases if each.to in matching or each.name == name]
     if not found:
         hint = candidates_hint(name, by_id)
         raise UsageError(

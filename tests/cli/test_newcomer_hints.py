@@ -43,6 +43,12 @@ def test_command_as_one_string(mesh: Path, written: str, kind: str) -> None:
     assert "command-ignored" not in gitmesh("check").output
 
 
+@pytest.mark.parametrize("written", ["redis-server --requirepass tulip", "mysql -ptulip"])
+def test_command_hint_repeats_no_option_value(mesh: Path, written: str) -> None:
+    write_mesh(mesh, {APP: f"{CONTAINER}command: {written}\n"})
+    assert "tulip" not in "".join(suggested_yaml())
+
+
 @pytest.mark.parametrize("ports", ["['8080:80']", "[80]", "['127.0.0.1:8080:80/tcp']", "[{target: 80}]"])
 def test_compose_ports(mesh: Path, ports: str) -> None:
     write_mesh(mesh, {APP: f"{CONTAINER}ports: {ports}\n"})

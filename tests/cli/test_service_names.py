@@ -10,6 +10,8 @@ import pytest
 from click.testing import Result
 
 from gitmesh.api import InvalidArgumentError, Workspace
+from gitmesh.app.backup.run import select_sets
+from gitmesh.app.errors import UsageError
 from gitmesh.app.names import matching_ids
 from gitmesh.app.nodes.access import names_service
 from gitmesh.repo.yaml.document import read
@@ -100,6 +102,14 @@ def test_node_takes_precedence_in_node_commands(tmp_path: Path, name: str, is_se
     assert names_service(name, tmp_path, tmp_path) is is_service
 
 
+def test_bare_name_selects_every_backup() -> None:
+    known = ["gitea@athens", "gitea@delphi", "wiki@athens"]
+    assert select_sets("gitea", known) == known[:2]
+    assert select_sets("gitea@delphi", known) == ["gitea@delphi"]
+    with pytest.raises(UsageError, match="gitea@athens, gitea@delphi"):
+        select_sets("gitae", known)
+
+
 def test_api_takes_the_same_names(tmp_path: Path) -> None:
     workspace = Workspace(write_mesh(tmp_path), fetch=False)
     workspace.set("gitea", "workers", 3)
@@ -136,7 +146,9 @@ def test_set_writes_several_values(tmp_path: Path) -> None:
         "title=a title=b",
         "title=a GMCANARY",
         "env.A=GMCANARY --secret",
-        "title=a --unset",
+        "title=GMCANARY --unset",
+        "env.A=GMCANARY --unset",
+        "env.A=GMCANARY --unset --mesh",
     ],
 )
 def test_set_writes_all_values_or_none(tmp_path: Path, words: str) -> None:

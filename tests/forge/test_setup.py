@@ -306,7 +306,7 @@ def test_upgrade_resumes_and_proposes_one_pull_request(
         return validated_json("upgraded", done)
 
     before = git(world.mesh, "rev-parse", "HEAD")
-    for interrupted in ("workspace.operator_clone.OperatorClone.commit", "upgrade.run.push_or_propose"):
+    for interrupted in ("workspace.operator_clone.OperatorClone.commit", "upgrade.run.push_or_drop"):
         with monkeypatch.context() as patch:
             patch.setattr(f"gitmesh.app.{interrupted}", step := Mock(side_effect=KeyboardInterrupt))
             done = operator.run("upgrade", "--yes")

@@ -267,6 +267,8 @@ def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> Non
 
 def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
     """Return the JSON Schema of the setting `key`. Raises UsageError if there is no such setting."""
+    if "=" in key:  # the value may be a secret, so it is not repeated
+        raise UsageError(f"pass only the key `{key.partition('=')[0]}`, without `=` and a value")
     settable = value_schemas(mesh, module)
     if key in settable:
         return settable[key]
@@ -284,7 +286,7 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
     if key.partition(".")[2] in OPTIONS and not has_options(mesh.contracts.get("route")):
         hint += "\nroute options need the current contracts/route.yaml; run: gitmesh catalogue update caddy"
     elif re.match("[A-Z_]", key) and key.lower() not in settable:
-        hint += f"\nto set an environment variable, use the key env.{key.partition('=')[0]}"
+        hint += f"\nto set an environment variable, use the key env.{key}"
     elif {"env", "limits", *LIMITS}.intersection(key.split(".")):
         hint = (
             f"\nuse [CONTAINER.]env.NAME or [CONTAINER.]limits.{'|'.join(LIMITS)}; containers: "

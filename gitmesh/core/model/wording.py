@@ -14,9 +14,9 @@ def closest_match(name: str, known: Iterable[str], cutoff: float = 0.6) -> str |
 
 
 def split_command_hint(key: str, line: str) -> str:
-    """Return how to write the command `line` as a list. Only plain words are repeated, to protect secrets."""
+    """Return how to write the command `line` as a list. One with options may hold a secret and is hidden."""
     words = line.split()
-    if all(re.fullmatch(r"-{0,2}[a-z/][a-z./_-]*", word) for word in words):
+    if all(re.fullmatch(r"[a-z/][a-z./_-]*", word) for word in words):
         return f"write one list item per argument: `{key}: [{', '.join(words)}]`"
     return f"write `{key}: [PROGRAM, ARGUMENT, …]`, or `{key}: [sh, -c, 'SCRIPT']` if it needs a shell"
 

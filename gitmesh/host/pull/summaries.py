@@ -36,7 +36,7 @@ def without_change_counts(result: PullResult) -> PullResult:
     """Return `result` with one line per changed assignment in place of its `change_counts`."""
     plain: dict[str, str] = {}
     for outcome in result.outcomes:
-        verb = "repaired" if outcome.drifted else "updated"
+        verb = "repaired" if outcome.drifted else "changed"  # also true of a stop, failure or rollback
         if result.runs is not None and outcome.assignment not in result.runs and outcome.removed:
             verb = "removed"
         plain |= dict.fromkeys(change_counts(outcome), f"{outcome.assignment}: {verb}")

@@ -136,7 +136,7 @@ def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.
     git(mesh.mesh, "add", "mesh.yaml")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
     git(mesh.mesh, "config", "user.useConfigOnly", "true")
-    output = add(mesh, *ADD_NOTES).stdout
+    output = add(mesh, "notes@delphi", "--yes").stdout
     assert last_pushed_commit(mesh) == [
         "Add",
         "notes@delphi",

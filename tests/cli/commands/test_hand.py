@@ -65,10 +65,10 @@ def decrypt_supplied(world: World, name: str = TOKEN, key: str = "etc/gitmesh/va
 
 @pytest.mark.rule("C4", "C10")
 def test_a_handed_value_reaches_its_node_from_commit_to_pull(world: World) -> None:
-    done = hand(world, TOKEN, said=VALUE)
+    done = hand(world, "gitea.internal", said=VALUE)
     assert done.exit_code == 0, done.output
     assert f"wrote handed/{TOKEN}.yaml" in done.output and f"used by {TOKEN};" in done.output
-    assert done.output.count("git add") == 1
+    assert done.output.count("gitmesh sync --commit") == 1
     assert "still to fix" not in done.output and "GMCANARY" not in done.output
     world.commit_push("handed over")
     assert world.deploy(world.pass_time(DAY)).refusals == ()

@@ -87,12 +87,13 @@ def test_only_eligible_key_is_default_recipient(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     world.pull("delphi")
-    admin = "gitea@athens.admin"
+    admin = "gitea.admin"
     assert reveal(world, admin).exit_code == 0
     deploy_and_pull(world)
     words = ("reveal", admin, "--open", "--key", str(recovery(world)), "--stdout", "--repo", str(world.mesh))
     said = subprocess.run([sys.executable, "-m", "gitmesh", *words], stdout=subprocess.PIPE, check=True)
-    assert said.stdout.decode() == stored_values(world)[admin]
+    assert said.stdout.decode() == stored_values(world)["gitea@athens.admin"]
+    assert reveal(world, admin, "--done").exit_code == 0
 
 
 @pytest.mark.rule("F3", "C10")

@@ -6,9 +6,12 @@ import json
 import os
 import shlex
 import subprocess
+from pathlib import Path
 
 import pytest
 
+from gitmesh.app.errors import UsageError
+from gitmesh.app.restore import locate_database
 from gitmesh.core.model import codec
 from gitmesh.core.model.record import Record
 from gitmesh.report.what_if import loss_of, render
@@ -70,9 +73,7 @@ def test_reveal_now_prints_and_logs_access(world: World, monkeypatch) -> None:
         "gitmesh.cli.commands.reveal._print_secret", lambda value, *_: shown.append(value.reveal())
     )
     assert (
-        gitmesh(
-            "reveal", "gitea@athens.database", "--now", "--stdout", "--root", world.root("delphi")
-        ).exit_code
+        gitmesh("reveal", "gitea.database", "--now", "--stdout", "--root", world.root("delphi")).exit_code
         == 0
     )
     given = (
@@ -93,6 +94,7 @@ def test_reveal_now_prints_and_logs_access(world: World, monkeypatch) -> None:
         ),
         ("exec gitea -- ls -l -- '' '$(x) y'", "athens", "exec --on=. -- gitea@athens ls -l -- '' '$(x) y'"),
         ("exec gitea --db -- -c 'a;'", "sparta", "exec --on=. --db -- gitea@athens.database -c 'a;'"),
+        ("logs gitea -n 0", "athens", "logs --on=. --tail=0 --format=text -- gitea@athens"),
         ("restart a@b --on ada@host", "ada@host", "restart --on=. --format=text -- a@b"),
         ("reveal a@b.c --now --stdout", "delphi", "reveal --on=. --now --stdout -- a@b.c"),
     ],
@@ -114,6 +116,15 @@ def test_arguments_are_forwarded_intact_over_ssh(
     monkeypatch.chdir(world.mesh)
     assert gitmesh(*shlex.split(typed)).exit_code == 7
     assert (tmp_path / "said").read_text().splitlines() == [host, *shlex.split(there)]
+
+
+def test_restore_finds_a_database_by_any_name(settled: World) -> None:
+    def locate(name: str) -> str:
+        return locate_database(name, None, Path("/"), settled.mesh, None).name
+
+    assert {locate(each) for each in ("gitea", "gitea.database", "gitea_athens")} == {"gitea@athens.database"}
+    with pytest.raises(UsageError, match=r"gitea\.database"):
+        locate("gitae")
 
 
 def test_list_and_status_show_urls(settled: World) -> None:
