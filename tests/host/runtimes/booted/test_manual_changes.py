@@ -517,7 +517,7 @@ def test_stop_signal_survives_the_switch_to_quadlet(
 
 
 @pytest.mark.rule("G18")
-@pytest.mark.parametrize("runtime", ["podman", "quadlet"])
+@pytest.mark.parametrize("runtime", ["quadlet", "podman"])  # the previous test leaves Quadlet units
 def test_declared_stop_survives_a_reboot_and_keeps_the_volume(machine: Machine, runtime: str) -> None:
     if not (machine.bench.root / GENERATOR).exists():
         machine.bench.booted.add_quadlet(quadlet())
@@ -540,6 +540,7 @@ def test_declared_stop_survives_a_reboot_and_keeps_the_volume(machine: Machine, 
     assert "hellas.web.backup.job.timer" in sh(machine, active)
 
     machine.settle(stopped)
+    assert "hellas.web.cache.volume" in sh(machine, "podman volume ls --quiet")
     machine.settle(replace(stopped, assignments={}))
     assert "hellas.web.cache.volume" not in sh(machine, "podman volume ls --quiet")
 
