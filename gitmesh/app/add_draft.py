@@ -20,6 +20,7 @@ from gitmesh.app.bundled import (
 )
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.keys.hand import hand_secret
+from gitmesh.app.workspace.allowances import clear_spent_allowances
 from gitmesh.app.workspace.arguments import check_node_exists, describe_setting
 from gitmesh.app.workspace.assign import (
     AssignOptions,
@@ -103,7 +104,7 @@ class Addition(Struct, frozen=True):
 
     def _draft(self, node: str | None) -> tuple[str, Checkout]:
         pinned = self._module_files()
-        base = self.head.with_files(pinned.changes)
+        base = self.head.with_files({**clear_spent_allowances(self.head), **pinned.changes})
         module = self._loaded_module(base)
         node = self._select_node(base, module, pinned, node)
         if node in base.mesh.nodes:

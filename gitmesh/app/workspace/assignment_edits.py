@@ -15,6 +15,7 @@ from gitmesh.app.errors import (
     not_found_error,
     unknown_name_error,
 )
+from gitmesh.app.workspace.allowances import allow_last_removal
 from gitmesh.app.workspace.arguments import (
     check_setting_key,
     lookup_requirement,
@@ -31,7 +32,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
-from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.app.workspace.save_edits import Changes, MeshEdit, edit_errors
 from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
@@ -39,18 +40,37 @@ from gitmesh.core.model.route import is_certificate_key
 from gitmesh.core.resolve.resolver import used_requirements
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import add
+
+
+def remove_service(checkout: Checkout, assignment: Assignment) -> MeshEdit:
+    """Like `unassign_module`, but also leave any spread, and confirm removing the node's last service."""
+    path = f"assignments/{assignment.node}/{assignment.module}.yaml"
+    changes: dict[str, bytes | None] = {path: None} if path in checkout.files else {}
+    if inherited := checkout.with_files(changes).mesh.assignments.get(assignment.id):
+        spread = inherited.at.file
+        with edit_errors(spread):
+            changes[spread] = add(checkout.files[spread], "except", assignment.node)
+    edit = _removal_edit(checkout, assignment, changes)
+    allowance = allow_last_removal(checkout.with_files(edit.changes), assignment.id)
+    return replace(edit, changes={**edit.changes, **allowance})
 
 
 def unassign_module(checkout: Checkout, assignment: Assignment) -> MeshEdit:
-    """Return the edit that removes an assignment. Raises RefusedError if other assignments need it."""
-    id_, node = assignment.id, assignment.node
+    """Return the edit that deletes an assignment's file. Raises RefusedError if other assignments need it."""
+    node = assignment.node
     path = f"assignments/{node}/{assignment.module}.yaml"
     if path not in checkout.files:
         raise CommandError(
             f"{assignment.id} is defined by the spread {assignment.at.file}\n"
             f"  to exclude this node, add `except: [{node}]` to that file"
         )
-    changes = {path: None, **rename_in_requests(checkout, {id_: None})}
+    return _removal_edit(checkout, assignment, {path: None})
+
+
+def _removal_edit(checkout: Checkout, assignment: Assignment, changes: Changes) -> MeshEdit:
+    id_ = assignment.id
+    changes = {**changes, **rename_in_requests(checkout, {id_: None})}
     if consumers := _consumers(checkout, id_):
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
     notes = [f"{each} stops using `{name}`" for each, name in consumers]

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, ConcurrentEditError
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.signals import handling_signals
+from gitmesh.app.workspace.allowances import clear_spent_allowances
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import stage_command, with_history
@@ -65,10 +66,15 @@ class MeshEdit(Struct, frozen=True):
     """Remarks and remaining manual steps for the operator."""
 
     def final_changes(self) -> Changes:
-        """Return `changes` as they will be written, without duplicate pins."""
-        return {
+        """Return `changes` as they will be written, without duplicate pins or spent allowances."""
+        changes = {
             path: blob and _deduplicate_pins(self.checkout, path, blob) for path, blob in self.changes.items()
         }
+        if self.checkout.record.dropped:
+            after = self.checkout.with_files(changes)
+            if after.mesh.assignments.keys() != self.checkout.mesh.assignments.keys():
+                changes.update(clear_spent_allowances(after))
+        return changes
 
 
 class SavedEdit(Struct, frozen=True, kw_only=True):

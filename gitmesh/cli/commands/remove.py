@@ -8,8 +8,9 @@ import click
 from msgspec.structs import replace
 
 from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.assignment_edits import unassign_module
+from gitmesh.app.workspace.assignment_edits import remove_service
 from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
@@ -34,14 +35,13 @@ def remove(module: str, yes: bool, repo: Path | None, form: str) -> None:
     `auto-use` are disconnected if it is their last provider.
     """
     with report_errors_as(form):
-        confirm_and_remove(module, repo, form, yes=yes)
+        checkout = open_to_edit(repo)
+        assignment = require_assignment(checkout, module)
+        confirm_and_remove(remove_service(checkout, assignment), assignment.id, form, yes=yes)
 
 
-def confirm_and_remove(name: str, repo: Path | None, form: str, *, yes: bool) -> None:
-    checkout = open_to_edit(repo)
-    assignment = require_assignment(checkout, name)
-    edit = unassign_module(checkout, assignment)
+def confirm_and_remove(edit: MeshEdit, id_: str, form: str, *, yes: bool) -> None:
     if is_interactive() and form == "text" and not yes:
-        click.confirm("\n".join((*edit.notes, f"Remove {assignment.id}?")), abort=True)
+        click.confirm("\n".join((*edit.notes, f"Remove {id_}?")), abort=True)
         edit = replace(edit, notes=())
     save_and_print(edit, form)

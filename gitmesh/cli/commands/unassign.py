@@ -1,4 +1,4 @@
-"""`gitmesh unassign`: the older spelling of `gitmesh remove`."""
+"""`gitmesh unassign`: delete an assignment's file."""
 
 from __future__ import annotations
 
@@ -7,6 +7,9 @@ from pathlib import Path
 import click
 
 from gitmesh.app.names import with_node
+from gitmesh.app.workspace.arguments import require_assignment
+from gitmesh.app.workspace.assignment_edits import unassign_module
+from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.commands.remove import confirm_and_remove
 from gitmesh.cli.options import format_option, repo_option
@@ -22,6 +25,11 @@ from gitmesh.cli.pr_option import pr_option
 @repo_option
 @format_option
 def unassign(module: str, node: str | None, yes: bool, repo: Path | None, form: str) -> None:
-    """Remove a service, like `gitmesh remove`."""
+    """Remove a service, like `gitmesh remove`.
+
+    Unlike `remove`, it does not exclude the node from a spread or add it to `allow.drop`.
+    """
     with report_errors_as(form):
-        confirm_and_remove(with_node(module, node), repo, form, yes=yes)
+        checkout = open_to_edit(repo)
+        assignment = require_assignment(checkout, with_node(module, node))
+        confirm_and_remove(unassign_module(checkout, assignment), assignment.id, form, yes=yes)
