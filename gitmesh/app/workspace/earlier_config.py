@@ -87,6 +87,9 @@ def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Ke
         contracts = {*module.provides, *(each.contract for each in module.requires.values())}
         for name in sorted(contracts):
             yield f"contracts/{name}.yaml", ()
+            for key in choice_keys(mesh, service, name):
+                yield "mesh.yaml", ("choose", key)
+                yield f"choose.d/{key}.yaml", (key,)
     for key in _NODE_KEYS:
         yield f"nodes/{service.node}.yaml", (key,)
     for key in _MESH_KEYS:
@@ -95,6 +98,12 @@ def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Ke
     if node := mesh.nodes.get(service.node):
         for label in node.labels:
             yield f"values/{service.module}.yaml", ("labels", label)
+
+
+def choice_keys(mesh: Mesh, service: Assignment, contract: str) -> list[str]:
+    """Return the keys under `choose` that can select the service's provider of `contract`."""
+    labels = mesh.nodes[service.node].labels if service.node in mesh.nodes else ()
+    return [contract, *(f"{contract}.{label}" for label in labels)]
 
 
 def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignment) -> Changes:

@@ -10,7 +10,12 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.earlier_config import config_paths, service_differs, with_earlier_config
+from gitmesh.app.workspace.earlier_config import (
+    choice_keys,
+    config_paths,
+    service_differs,
+    with_earlier_config,
+)
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
 from gitmesh.app.workspace.plan import PlannedChange, plan_checkout
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit
@@ -19,6 +24,7 @@ from gitmesh.core.model.mesh import Assignment, Module
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
 
@@ -216,7 +222,15 @@ def _lasting_changes(version: _Version, service: Assignment) -> Iterator[str]:
     then, now = version.earlier.mesh, version.restored.mesh
     if service.restore and service.restore != then.assignments[service.id].restore:
         yield f"the data of {service.id} was restored since, and stays as it is"
-    for secret in version.restored.resolve()[0].secrets.values():
+    resolution = version.restored.resolve()[0]
+    for binding in resolution.bindings.values():
+        if binding.consumer.id != service.id or not follows_choose(binding.rule):
+            continue
+        contract = binding.requirement.contract
+        if any(then.choose.get(key) != now.choose.get(key) for key in choice_keys(now, service, contract)):
+            fix = f"gitmesh choose {contract} PROVIDER"
+            yield f"the provider {binding.by} was chosen since, and stays; to change it, run: {fix}"
+    for secret in resolution.secrets.values():
         if secret.assignment != service.id:
             continue
         if secret.handed and then.handed.get(secret.handed) != now.handed.get(secret.handed):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from pathlib import Path
 
@@ -192,3 +193,24 @@ def test_a_stale_clone_does_not_undo_the_wrong_change(world: World) -> None:
         git(world.mesh, "update-ref", f"refs/remotes/origin/{branch}", f"origin/{branch}~")
     git(world.mesh, *roll_back(world, code=1)["error"]["command"].split()[1:])
     assert roll_back(world)["rollback"]["to"] == good
+
+
+def add_second_edge(world: World) -> None:
+    values = open_mesh(world.mesh).mesh.assignments["caddy@delphi"].values
+    world.write("assignments/sparta/caddy.yaml", json.dumps({"values": values}))
+
+
+def test_a_changed_default_provider_is_not_skipped(world: World) -> None:
+    add_second_edge(world)
+    good = deploy(world, "choose route caddy@delphi", "set gitea env.A=1")
+    deploy(world, "choose route caddy@sparta")
+    assert roll_back(world, "gitea --yes")["rollback"]["to"] == good
+    assert not changed_since(world, good)
+
+
+def test_a_default_provider_that_stays_is_named(world: World) -> None:
+    add_second_edge(world)
+    deploy(world, "set gitea env.A=1")
+    deploy(world, "choose route caddy@sparta")
+    (warning,) = roll_back(world, "gitea --yes")["rollback"]["warnings"]
+    assert "gitmesh choose route" in warning
