@@ -67,10 +67,12 @@ def _stop_error(refusal: Refusal) -> RefusedError:
 def plan_resume(checkout: Checkout, names: Sequence[str]) -> ResumePlan:
     """Plan to resume the services or nodes `names`. Raises RefusedError if they need a stopped one."""
     changes: dict[str, bytes | None] = {}
-    assignments = []
+    assignments, notes = [], []
     for name in names:
         if name in checkout.mesh.nodes and not checkout.assignments_of(name):
             changes |= resume_node(checkout, name).changes
+            if checkout.mesh.nodes[name].state != "paused":
+                notes.append(f"if the node was paused locally, run: sudo gitmesh node resume  # on {name}")
         else:
             assignments.append(require_assignment(checkout, name))
     stopped = [each for each in assignments if each.stopped]
@@ -83,7 +85,7 @@ def plan_resume(checkout: Checkout, names: Sequence[str]) -> ResumePlan:
             f"{', '.join(ids)} cannot run while these services are stopped: {', '.join(providers)}",
             " ".join(("gitmesh resume", *providers, *names)),
         )
-    notes = [note for each in assignments for note in _paused_node_notes(after, each)]
+    notes += [note for each in assignments for note in _paused_node_notes(after, each)]
     on_nodes = [each.id for each in assignments if not each.stopped]
     return ResumePlan(MeshEdit(checkout, changes, ids, notes), on_nodes)
 

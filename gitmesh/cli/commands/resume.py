@@ -40,7 +40,7 @@ def resume(names: tuple[str, ...], on: str | None, root: Path, repo: Path | None
         for id_ in plan.on_nodes:
             end_pause(Target.of(id_, on, root, repo, None), root)
             click.echo(f"{id_} is not stopped in git; any pause of the service has ended", err=True)
-        if not plan.edit.changes:  # notes are otherwise printed with the written files
+        if not plan.edit.checkout.differing(plan.edit.changes):  # saving prints notes only if it writes
             for note in plan.edit.notes:
                 click.echo(note, err=True)
         save_and_print(plan.edit, form)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -107,6 +109,34 @@ def test_resume_and_stop_end_a_pause(web: World) -> None:
     assert state(web) == "stopped"
     deploy(web, "resume", "web")
     assert state(web) == "applied"
+
+
+def test_resume_reaches_a_paused_service_over_ssh(
+    web: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root = f"--root={web.root('athens')}"
+    run(web, "node", "pause", "web@athens", root, "--reason=repair", "--until=2999-01-01")
+    programs = {
+        "ssh": 'while [ $# -gt 2 ]; do shift; done; [ "$1" = root@athens ] || exit 255; exec sh -c "$2"',
+        "sudo": 'shift; exec "$@"',
+        "gitmesh": f'command="$1 $2"; shift 2; exec {sys.executable} -m gitmesh $command {root} "$@"',
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    run(web, "resume", "web", "--on=root@unreachable", code=1)
+    assert web.pull("athens").conditions
+    run(web, "resume", "web", "--on=root@athens")
+    assert not web.pull("athens").conditions
+
+
+def test_resume_ends_the_pause_of_a_node(world: World) -> None:
+    run(world, "node", "pause", "athens", "--reason=repair", "--until=2999-01-01")
+    assert git(world.mesh, "diff")
+    run(world, "resume", "athens")
+    assert not git(world.mesh, "diff")
+    assert hint(run(world, "resume", "athens"))[:2] == ["node", "resume"]
 
 
 def test_provider_stops_and_resumes_with_its_dependants(world: World) -> None:
