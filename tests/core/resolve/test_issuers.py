@@ -40,7 +40,7 @@ def test_allow_list_of_an_issuer_must_admit_its_clients(node: str) -> None:
     }
     found = resolved({"allow": ["192.0.2.0/24", "fd00::/8"]}, files)
     (refusal,) = found.refusals
-    fixed = refusal.answers[0].command.split()[-1].split(",")
+    fixed = refusal.answers[0].command.partition("=")[2].split(",")
     source = "10.89.0.0/16" if node == "delphi" else found.mesh.nodes[node].address
     assert (refusal.code, fixed) == (Code.ROUTE_BAD, ["192.0.2.0/24", "fd00::/8", source])
     for allowed in (fixed, ["0.0.0.0/0"], []):
