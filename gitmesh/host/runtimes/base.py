@@ -171,7 +171,7 @@ class Runtime(Protocol):
         """Return informational notes about the assignment."""
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterable[Condition]:
-        """Return node-level problems that affect these assignments although they are healthy."""
+        """Return the problems and waits that affect these assignments although they are healthy."""
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """Return the last output lines of a failed job. They are untrusted and may contain secrets."""

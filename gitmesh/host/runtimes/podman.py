@@ -14,7 +14,7 @@ from threading import Lock
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, qualify_image, stopped_assignments
 from gitmesh.core.model.health import (
     SETTLE_SECONDS,
@@ -664,9 +664,9 @@ class PodmanRuntime:
                 )
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
-        """Yield DNS and IPv6 failures, second writers, and firewalls that block public or outbound traffic.
+        """Yield DNS and IPv6 failures, second writers, unfinished init jobs and blocking firewalls.
 
-        Consumers report other blocked ports.
+        Only public and outbound traffic counts. Consumers report other blocked ports.
         """
         node = self._declaration.node
         unresolved = sorted(self._dns_failures().keys() & {each.id for each in running})
@@ -684,6 +684,16 @@ class PodmanRuntime:
         yield from firewall_drops(node, public) if bridged else ()
         yield from self._ipv6_failures(running)
         yield from second_writers(running, self._declaration.root, self._installed_unit)
+        for filled in running:
+            yield from self._post_start_waits(filled)
+
+    def _post_start_waits(self, filled: FilledAssignment) -> Iterator[Condition]:
+        """Yield the init jobs that still run inside a container, which may already be healthy."""
+        for container in filled.containers:
+            for unit in post_start_jobs(self._owner, filled, container):
+                if self._units.is_activating(unit):
+                    message = f"is waiting for a job: {job_running_message(unit)}"
+                    yield Condition(filled.id, Reason.AWAITS_JOB, message, Severity.WAITING)
 
     def _ipv6_failures(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
         assignments = {}

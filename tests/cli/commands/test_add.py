@@ -23,6 +23,8 @@ from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.host.runtimes.files import FilesRuntime
 from tests.cli.mesh_setup import gitmesh
 from tests.deploy.operators import appoint_approvers
 from tests.world import World, git
@@ -316,3 +318,15 @@ def test_secret_that_the_vault_rejects_is_named_and_can_be_replaced(mesh: World)
     assert "--strip-newline" not in gitmesh(*hand, "--strip-newline").output
     add(mesh, *ADD_NOTES, "--no-password")
     assert git(mesh.mesh, "rev-parse", "origin/deploy") == git(mesh.bare, "rev-parse", "deploy")
+
+
+def test_responding_site_is_not_ready_until_its_init_job_ends(mesh, monkeypatch):
+    waits = []
+    monkeypatch.setattr(FilesRuntime, "obstacles", lambda *_: waits)
+    add(mesh, *ADD_NOTES, "--no-password")
+    waits.append(Condition("notes@delphi", Reason.AWAITS_JOB, "is waiting", Severity.WAITING))
+    mesh.pull("delphi")
+    add(mesh, *ADD_NOTES, "--no-password", "--wait=0", code=1)
+    waits.clear()
+    mesh.pull("delphi")
+    add(mesh, *ADD_NOTES, "--no-password", "--wait=0")

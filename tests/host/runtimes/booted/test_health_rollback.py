@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration, JobSpec
 from gitmesh.core.model.mesh import Json
+from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.runtime_table import RUNTIMES
 from tests.host.runtimes.booted.benches import PodmanBench
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box, text
@@ -168,3 +169,18 @@ def test_snapshot_detects_frozen_and_killed_containers(machine: Machine) -> None
     assert machine.still(seen)
     machine.bench.machine("podman", "kill", "hellas.other.other")
     assert not machine.still(seen)
+
+
+@pytest.mark.real
+def test_init_job_inside_a_running_container_is_awaited(machine: Machine) -> None:
+    calm, bench, unit = declared(machine, health=None), machine.bench, "hellas.other.admin.job.service"
+    wait = ContainerSpec(bench.image, command=("sh", "-c", "until test -e /tmp/done; do sleep 1; done"))
+    other = replace(calm.assignments["other@athens"], jobs={"admin": JobSpec("init", "in", "other", wait)})
+    declaration = replace(calm, assignments={"other@athens": other})
+    bench.apply(replace(calm, assignments={}), Values())
+    bench.apply(declaration, Values(), looks=True)
+    assert unit in str(bench.obstacles)
+    bench.inside("other@athens", "other", "touch", "/tmp/done")
+    bench.booted.run("systemctl", "start", unit)  # returns when the job has finished
+    bench.apply(declaration, Values(), looks=True)
+    assert unit not in str(bench.obstacles)
