@@ -48,7 +48,7 @@ def test_yaml_examples_resolve(world: World, page: str) -> None:
         world.write(path, json.dumps(merge(base, parse(path, example.encode())), indent=2))
     secret = world.folder / "secret"
     secret.write_text("user:password")
-    for name in re.findall(r"`gitmesh hand (\S+)`", GUIDES[page]):
+    for name in re.findall(r"`gitmesh hand (\S+)(?: --sync)?`", GUIDES[page]):
         supplied = gitmesh("hand", name, "--file", secret, "--repo", world.mesh)
         assert supplied.exit_code == 0, supplied.output
     checked = gitmesh("check", "--repo", world.mesh)

@@ -153,7 +153,7 @@ def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -
                 how = (
                     f"assign {module} {each.node} {answer}"
                     if key == "place"
-                    else f"set {each.id} {name} {value}"
+                    else f"set {each.id} {name}={value}"
                 )
                 draft.ledger.ask(at, name, f"{why}; which is correct?", f"gitmesh {how}")
 

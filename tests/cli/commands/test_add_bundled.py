@@ -323,7 +323,7 @@ def test_outdated_consumer_is_named_with_its_update(tmp_path):
     assert "gitmesh catalogue update caddy" in str(add_json(world, "monitor", *ON_ATHENS)["notes"])
     used = gitmesh("assign", "caddy", "delphi", "--use", "scraped", "--repo", world.mesh)
     assert "gitmesh catalogue update caddy" in used.stdout
-    assert "sync --commit" in gitmesh("catalogue", "update", "caddy", "--yes", "--repo", world.mesh).stdout
+    assert "git add" in gitmesh("catalogue", "update", "caddy", "--yes", "--repo", world.mesh).stdout
 
 
 def test_contract_name_suggests_its_provider(world):

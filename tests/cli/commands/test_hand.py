@@ -215,7 +215,7 @@ def test_set_accepts_secret_name_but_not_value(world: World) -> None:
     for where in (["gitea@athens"], ["gitea", "--mesh"]):
         done = set_to(VALUE, *where)
         assert done.exit_code == 2 and "GMCANARY" not in done.output, done.output
-        assert done.output.endswith("  try: gitmesh hand gitea@NODE.internal\n")
+        assert done.output.endswith("  try: gitmesh hand gitea.internal\n")
     assert not any(VALUE.encode() in each.read_bytes() for each in world.mesh.rglob("*.yaml"))
     assert hand(world, "relay", "--new", said=VALUE).exit_code == 0
     assert set_to("relay", "gitea@athens").exit_code == 0
