@@ -344,7 +344,8 @@ def render(
             details += _services_in_state(overview, state, screen)
     for line in backup_summary(status):
         details += screen.wrap(line, indent=2)
-    headline = list(screen.wrap(overview.summary, f"{status.mesh}: "))
+    scope = " (selected services)" if overview.narrowed else ""
+    headline = list(screen.wrap(overview.summary, f"{status.mesh}{scope}: "))
     return "\n\n".join("\n".join(part) for part in (headline, causes, notes, details) if part) + "\n"
 
 
@@ -378,9 +379,12 @@ def _deploy_line(overview: Overview) -> str:
     """Return the line that shows when the deployment was approved and where it is accepted and healthy."""
     status = overview.status
     nodes, accepted, healthy = deploy_progress(overview)
+    approved = short_time(status.approved, status.now)
+    line = f"deploy {status.seq} of commit {status.commit[:12]}: approved {approved}"
+    if not nodes:
+        return line
     return (
-        f"deploy {status.seq} of commit {status.commit[:12]}: approved "
-        f"{short_time(status.approved, status.now)}, accepted by {_describe_subset(accepted, nodes)}, "
+        f"{line}, accepted by {_describe_subset(accepted, nodes)}, "
         f"healthy on {_describe_subset(healthy, nodes)}"
     )
 

@@ -66,3 +66,19 @@ def test_variables_in_an_assignment(mesh: Path, written: str) -> None:
     write_mesh(mesh, {path: suggested_yaml()[0].replace("…", "UTC")})
     assert open_mesh(mesh).mesh.assignments["caddy@delphi"].values == {"env.TZ": "UTC"}
     assert gitmesh("check").exit_code == 0
+
+
+def test_start_of_a_stopped_service(mesh: Path) -> None:
+    write_mesh(mesh, {APP: CONTAINER, "assignments/athens/app.yaml": "stopped: true\n"})
+    done = gitmesh("start", "app")
+    assert done.exit_code == 2
+    hint = done.output.rpartition(": gitmesh")[2].replace("NAME", "app")
+    assert gitmesh(*shlex.split(hint)).exit_code == 0
+    assert not open_mesh(mesh).mesh.assignments["app@athens"].stopped
+
+
+@pytest.mark.parametrize("seat", ["mesh-controller", "mesh-git"])
+def test_removal_names_a_seat_that_deployments_need(mesh: Path, seat: str) -> None:
+    write_mesh(mesh, {APP: CONTAINER, "assignments/athens/app.yaml": f"holds: [{seat}]\n"})
+    done = gitmesh("remove", "app")
+    assert done.exit_code == 0 and seat in done.output.partition("warning:")[2]

@@ -8,6 +8,7 @@ from gitmesh.app.nodes.await_deployment import Outcome, outcome_of
 from gitmesh.app.nodes.sync_rounds import Round
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.report.causes import Cause, causes_of
+from gitmesh.report.overview import Overview, render
 from gitmesh.report.serving import serving_versions
 from gitmesh.report.status import MeshStatus, NodeStatus
 
@@ -81,3 +82,9 @@ def test_own_condition_is_awaited_while_timers_can_meet_it(
 ) -> None:
     assert outcome_of(round_of(condition), ["no backup"]) is outcome
     assert outcome_of(round_of(condition), []) is Outcome.HEALTHY
+
+
+def test_outcome_of_a_removal_claims_nothing_about_other_services() -> None:
+    text = render(Overview.of(round_of(ROLLED_BACK).status).about(["removed@delphi"]))
+    assert "selected" in text.splitlines()[0]
+    assert "no node" not in text

@@ -38,6 +38,7 @@ from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
 from gitmesh.core.model.route import is_certificate_key
 from gitmesh.core.resolve.resolver import used_requirements
+from gitmesh.core.resolve.stops import DEPLOYING_SEATS
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add
@@ -75,6 +76,8 @@ def _removal_edit(checkout: Checkout, assignment: Assignment, changes: Changes) 
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
     notes = [f"{each} stops using `{name}`" for each, name in consumers]
     notes.append(f"the directories and databases of {id_} are kept until you run `gitmesh purge`")
+    if seats := ", ".join(f"`{each}`" for each in assignment.holds if each in DEPLOYING_SEATS):
+        notes.append(f"warning: {id_} holds {seats}, which deployments need unless you have a replacement")
     return MeshEdit(checkout, changes, [], [*notes, *_deleted_volume_warnings(checkout.mesh, assignment)])
 
 
@@ -159,6 +162,20 @@ def set_values(
             step = set_shared_value(current, owner, key, value, label)
         edit = MeshEdit(checkout, {**edit.changes, **step.changes}, step.about, [*edit.notes, *step.notes])
     return edit
+
+
+def ineffective_unset_warning(edit: MeshEdit, key: str) -> str | None:
+    """If removing `key` changes nothing, list the settings that remain: it may be misspelt or inherited."""
+    before = edit.checkout
+    if any((blob or b"") != before.files.get(path, b"") for path, blob in edit.changes.items()):
+        return None
+    remaining = set()
+    for id_ in edit.about:
+        for each in settings_of(before.mesh, before.mesh.assignments[id_]):
+            remaining.add(f"{each.key.text} in {each.at.file}")
+    if not remaining:
+        return None
+    return "\n  ".join((f"warning: found no `{key}` to remove; these settings remain:", *sorted(remaining)))
 
 
 def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdit:

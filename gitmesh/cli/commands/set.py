@@ -9,7 +9,7 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_assignment, whole_module
-from gitmesh.app.workspace.assignment_edits import set_values
+from gitmesh.app.workspace.assignment_edits import ineffective_unset_warning, set_values
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
@@ -17,6 +17,7 @@ from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import read_secret_input
 from gitmesh.cli.pr_option import pr_option
+from gitmesh.core.model.wording import closest_match
 
 
 class _TakesDashedValues(click.Command):
@@ -24,8 +25,21 @@ class _TakesDashedValues(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Treat `-h` as `--help` only if it is a whole argument before `--`."""
-        wants_help = "-h" in takewhile(lambda each: each != "--", args)
-        return super().parse_args(ctx, ["--help"] if wants_help else args)
+        words = list(takewhile(lambda each: each != "--", args))
+        if "-h" in words:
+            return super().parse_args(ctx, ["--help"])
+        if not ctx.resilient_parsing:
+            self._reject_misspelt_options(ctx, words)
+        return super().parse_args(ctx, args)
+
+    def _reject_misspelt_options(self, ctx: click.Context, words: list[str]) -> None:
+        """Keep `KEY --secert` from replacing a secret with that word."""
+        options = [name for each in self.get_params(ctx) for name in each.opts if name.startswith("-")]
+        for word in words:
+            if not word.startswith("-") or word.partition("=")[0] in options:
+                continue
+            if meant := closest_match(word, options, cutoff=0.8):
+                ctx.fail(f"No such option. Did you mean {meant}? If it is a value, write KEY=VALUE.")
 
 
 @click.command(
@@ -102,6 +116,8 @@ def set_value(
             )
         else:
             edit = set_values(checkout, owner, values, label)
+        if unset and (warning := ineffective_unset_warning(edit, words[0])):
+            click.echo(warning, err=True)
         save_and_print(edit, form)
 
 

@@ -28,7 +28,21 @@ from gitmesh.core.model import wireguard
 from gitmesh.report.safe import safe
 
 
-@click.command(epilog="Example: gitmesh start example.org root@203.0.113.7")
+class _SuggestsResume(click.Command):
+    """A command that is easily mistaken for the opposite of `stop`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Add a hint to a usage error, unless an argument looks like a domain."""
+        has_domain = any("." in each for each in args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.UsageError as error:
+            if has_domain:
+                raise
+            ctx.fail(f"{error.format_message()}\nTo start a stopped service: gitmesh resume NAME")
+
+
+@click.command(cls=_SuggestsResume, epilog="Example: gitmesh start example.org root@203.0.113.7")
 @click.argument("domain")
 @click.argument("host")
 @click.option("--name", help="The mesh's name. Default: the first part of DOMAIN.")

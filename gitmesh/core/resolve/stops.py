@@ -15,7 +15,7 @@ from gitmesh.core.resolve.bindings import Binding, waits_on_provider
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
-_DEPLOYING_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
+DEPLOYING_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
 _DEFAULT_PORTS = {"ssh": 22, "http": 80, "https": 443}
 _MAX_LISTED = 12
 
@@ -26,7 +26,7 @@ def check_stops(draft: ResolutionDraft) -> Iterator[Refusal]:
     if not stopped:
         return
     roles = dict.fromkeys(_repository_servers(draft), "serves the mesh's repository")
-    roles |= {id_: f"holds `{seat}`" for seat, id_ in draft.holders.items() if seat in _DEPLOYING_SEATS}
+    roles |= {id_: f"holds `{seat}`" for seat, id_ in draft.holders.items() if seat in DEPLOYING_SEATS}
     transferred = set(_newly_transferred(draft))
     consumers = _running_consumers(draft.mesh, draft.bindings)
     for each in stopped:

@@ -216,3 +216,26 @@ def test_secret_is_accepted_once_the_new_release_is_deployed(world):
     assert set_secret(world, "env.KEY", "ab$cd").exit_code == 3
     world.deploy()
     assert set_secret(world, "env.KEY", "ab$cd").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("--secert", "--secret"), ("-unset", "--unset"), ("--snyc", "--sync")]
+)
+def test_misspelt_option_is_not_a_value(mesh, typed, meant):
+    before = file_contents(mesh)
+    for key in ("env.TZ", "env.TZ=UTC"):
+        done = gitmesh("set", "app@athens", key, typed)
+        assert done.exit_code == 2 and meant in done.output
+    assert file_contents(mesh) == before
+    set_value("app@athens", "env.TZ", "--", typed)
+    set_value("app@delphi", f"env.TZ={typed}")
+    assert [containers(mesh, node)[0].env["TZ"] for node in ("athens", "delphi")] == [typed] * 2
+
+
+@pytest.mark.parametrize("key", ["env.DEBGU", "env.debug", "env.DEBUG"])
+def test_ineffective_unset_names_the_remaining_variable(mesh, key):
+    set_value("app", "env.DEBUG=1", "--mesh")
+    done = gitmesh("set", "app@athens", key, "--unset")
+    assert done.exit_code == 0
+    assert "env.DEBUG" in done.stderr and "values/app.yaml" in done.stderr
+    assert not gitmesh("set", "app", "env.DEBUG", "--unset", "--mesh").stderr
