@@ -28,18 +28,28 @@ class _TakesDashedValues(click.Command):
         words = list(takewhile(lambda each: each != "--", args))
         if "-h" in words:
             return super().parse_args(ctx, ["--help"])
+        rest = super().parse_args(ctx, args)
         if not ctx.resilient_parsing:
-            self._reject_misspelt_options(ctx, words)
-        return super().parse_args(ctx, args)
+            self._check_dashed_values(ctx, words)
+        return rest
 
-    def _reject_misspelt_options(self, ctx: click.Context, words: list[str]) -> None:
-        """Keep `KEY --secert` from replacing a secret with that word."""
+    def _check_dashed_values(self, ctx: click.Context, unescaped: list[str]) -> None:
+        """Report values such as `--secert`. The released form `KEY VALUE` must still accept them."""
+        params = ctx.params
+        key, *values = params["words"]
+        takes_value = "=" not in key and not params["secret"] and not params["unset"]
+        if takes_value and params["sync"] and not values:  # this was a value before it became an option
+            values = ["--sync"]
+            params.update(words=(key, *values), sync=False)
+        is_released_form = takes_value and len(values) == 1 and not params["sync"]
+
         options = [name for each in self.get_params(ctx) for name in each.opts if name.startswith("-")]
-        for word in words:
-            if not word.startswith("-") or word.partition("=")[0] in options:
-                continue
-            if meant := closest_match(word, options, cutoff=0.8):
-                ctx.fail(f"No such option. Did you mean {meant}? If it is a value, write KEY=VALUE.")
+        for value in values:
+            is_dashed = value.startswith("-") and value in unescaped
+            if is_dashed and (meant := closest_match(value, options, cutoff=0.8)):
+                if not is_released_form:
+                    ctx.fail(f"No such option. Did you mean {meant}? If it is a value, write KEY=VALUE.")
+                click.echo(f"warning: the word after KEY is its value, not the option {meant}", err=True)
 
 
 @click.command(

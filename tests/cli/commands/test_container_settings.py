@@ -224,12 +224,19 @@ def test_secret_is_accepted_once_the_new_release_is_deployed(world):
 def test_misspelt_option_is_not_a_value(mesh, typed, meant):
     before = file_contents(mesh)
     for key in ("env.TZ", "env.TZ=UTC"):
-        done = gitmesh("set", "app@athens", key, typed)
+        done = gitmesh("set", "app@athens", key, typed, "--sync")
         assert done.exit_code == 2 and meant in done.output
     assert file_contents(mesh) == before
     set_value("app@athens", "env.TZ", "--", typed)
     set_value("app@delphi", f"env.TZ={typed}")
     assert [containers(mesh, node)[0].env["TZ"] for node in ("athens", "delphi")] == [typed] * 2
+
+
+@pytest.mark.parametrize("value", ["--prod", "--async", "--sync"])
+def test_released_form_accepts_values_that_resemble_options(mesh, value):
+    done = gitmesh("set", "app@athens", "env.ARGS", value)
+    assert done.exit_code == 0 and done.stderr
+    assert containers(mesh, "athens")[0].env["ARGS"] == value
 
 
 @pytest.mark.parametrize("key", ["env.DEBGU", "env.debug", "env.DEBUG"])
