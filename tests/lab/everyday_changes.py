@@ -43,7 +43,8 @@ def check_everyday_changes(lab: Lab, change: Callable[[str], object]) -> None:
 
     old = running_image(SECOND)
     definition = run_on_laptop(lab, "cat example/modules/gitea/module.yaml").said
-    new = publish_patch(lab[SECOND], re.findall(r"image: (\S+)", definition)[0], "28.4.2-rootless")
+    # Podman 5 cannot commit a layer on an image that podman 4 committed.
+    new = publish_patch(lab[SERVER], re.findall(r"image: (\S+)", definition)[0], "28.4.2-rootless")
     change("gitmesh image set gitea 28.4.2-rootless --sync")
     assert new.partition("@")[2] in running_image(SECOND)
     change("gitmesh rollback gitea --sync")
