@@ -10,7 +10,8 @@ from unittest import mock
 import pytest
 
 from gitmesh import __version__
-from gitmesh.deploy import content, incremental
+from gitmesh.core.declare import declarations
+from gitmesh.deploy import incremental
 from gitmesh.deploy.content import build_deploy_files, unsigned_files
 from gitmesh.deploy.incremental import update_deploy_files
 from gitmesh.deploy.run import RENEW_AFTER
@@ -48,7 +49,9 @@ def test_moves_and_upgrades_give_the_same_bytes(tmp_path: Path, seed: int) -> No
 
 
 def composed_by_deploy(world: World) -> set[str]:
-    with mock.patch.object(content, "build_declarations", wraps=content.build_declarations) as build:
+    with mock.patch.object(
+        declarations, "build_declarations", wraps=declarations.build_declarations
+    ) as build:
         world.deploy()
     return {name for call in build.call_args_list for name in call.args[0].mesh.nodes}
 
