@@ -42,9 +42,9 @@ def check_everyday_changes(lab: Lab, change: Callable[[str], object]) -> None:
     assert inside("echo $TOKEN") == "a-long-secret-value"
 
     old = running_image(SECOND)
-    definition = run_on_laptop(lab, "cat example/modules/gitea/module.yaml").said
-    # Podman 5 cannot commit a layer on an image that podman 4 committed.
-    new = publish_patch(lab[SERVER], re.findall(r"image: (\S+)", definition)[0], "28.4.2-rootless")
+    # Start from the original image, because podman rejects the history of a variant.
+    definition = run_on_laptop(lab, "cat modules/gitea/module.yaml").said
+    new = publish_patch(lab[SECOND], re.findall(r"image: (\S+)", definition)[0], "28.4.2-rootless")
     change("gitmesh image set gitea 28.4.2-rootless --sync")
     assert new.partition("@")[2] in running_image(SECOND)
     change("gitmesh rollback gitea --sync")
