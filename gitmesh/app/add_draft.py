@@ -86,8 +86,11 @@ class Addition(Struct, frozen=True):
     def prepare(self, node: str | None) -> tuple[str, Checkout]:
         """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
         node, after = self._draft(node)
+        id_ = f"{self.name}@{node}"
         if refusals := after.resolve()[1]:
-            raise self._refusal_error(after, f"{self.name}@{node}", refusals)
+            raise self._refusal_error(after, id_, refusals)
+        if after.mesh.assignments[id_].stopped:
+            raise RefusedError(f"{id_} is already added, but stopped", f"gitmesh resume {id_} --sync")
         overwritten = (
             changed_paths(self.head, after)
             & changed_paths(self.head, self.tree)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.workspace.arguments import check_node_exists, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.data_notes import transfer_notes
@@ -13,6 +13,7 @@ from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
+from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.wording import closest_match, first_and_more
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
@@ -44,9 +45,16 @@ def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
     new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
     _check_move(checkout, assignment, new)
     changes = rename_in_files(checkout, {assignment: new})
-    return MeshEdit(
-        checkout, changes, [new], _move_notes(checkout, checkout.with_files(changes), assignment, new)
-    )
+    after = checkout.with_files(changes)
+    # The check's own fix names the new assignment, which no longer exists once --sync undoes the edit.
+    if assignment in checkout.mesh.assignments and checkout.mesh.assignments[assignment].stopped:
+        _, refusals = after.resolve()
+        if any(each.code is Code.SERVICE_STOPPED and each.subject == new for each in refusals):
+            raise RefusedError(
+                f"{assignment} is stopped, and must run for its data to move",
+                f"gitmesh resume {assignment} --sync",
+            )
+    return MeshEdit(checkout, changes, [new], _move_notes(checkout, after, assignment, new))
 
 
 def _check_move(checkout: Checkout, old: str, new: str) -> None:

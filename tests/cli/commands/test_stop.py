@@ -156,7 +156,21 @@ def test_provider_stops_and_resumes_with_its_dependants(world: World) -> None:
 
 def test_move_of_a_stopped_service_is_refused(world: World) -> None:
     deploy(world, "stop", "gitea")
-    assert "service-stopped" in gitmesh("move", "gitea", "sparta", f"--repo={world.mesh}").output
+    refused = run(world, "move", "gitea", "sparta", code=3)
+    assert not git(world.mesh, "status", "-s")
+    assert hint(refused) == ["resume", "gitea@athens", "--sync"]
+
+
+def test_stopped_service_without_data_can_move(web: World) -> None:
+    deploy(web, "stop", "web")
+    deploy(web, "move", "web", "sparta")
+    assert state(web, "web@sparta") == "stopped"
+
+
+def test_add_does_not_wait_for_a_stopped_service(web: World) -> None:
+    deploy(web, "stop", "web")
+    refused = run(web, "add", "web", "--yes", "--wait=0", code=3)
+    assert hint(refused) == ["resume", "web@athens", "--sync"]
 
 
 def test_services_that_deployments_need_cannot_be_stopped(world: World) -> None:
