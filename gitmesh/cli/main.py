@@ -163,6 +163,10 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "env": [("to set an environment variable", "gitmesh set NAME env.KEY=VALUE")],
     "ls": [_LIST],
     "mysql": [_DATABASE],
+    "pause": [
+        ("to stop a service", "gitmesh stop NAME"),
+        ("to pause changes to a node or service", "gitmesh node pause NAME --reason TEXT --until DATE"),
+    ],
     "ps": [_LIST],
     "psql": [_DATABASE],
     "rm": [_REMOVE],
@@ -170,6 +174,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "secrets": _SECRETS,
     "shell": [("to open a shell in a container", "gitmesh exec NAME")],
     "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
+    "unpause": [("to end a pause", "gitmesh resume NAME")],
     "update": [
         ("to update container images", "gitmesh image update"),
         ("to upgrade gitmesh", "gitmesh upgrade"),

@@ -63,6 +63,8 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
         ("secret set", "gitmesh hand"),
         ("update", "gitmesh image update"),
         ("rm", "gitmesh remove"),
+        ("pause gitea", "gitmesh node pause"),
+        ("unpause gitea", "gitmesh resume"),
         ("help uninstall", "gitmesh leave"),
         ("help chekc", "did you mean `check`"),
         ("help node nothing", "gitmesh node -"),
