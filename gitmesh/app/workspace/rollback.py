@@ -59,7 +59,8 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None = None) -> Rollb
 
     Raises CommandError, RepoError, and UnresolvedCommitError if the mesh refuses that configuration.
     """
-    service = require_assignment(checkout.require_settings(), name)
+    _check_not_removed(checkout.require_settings(), name)
+    service = require_assignment(checkout, name)
     cautions: list[str] = []
     if to is None:
         version, cautions = _choose_version(checkout, service)
@@ -91,6 +92,22 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None = None) -> Rollb
         others=others,
         cautions=cautions,
     )
+
+
+def _check_not_removed(checkout: Checkout, name: str) -> None:
+    """Raise RefusedError if a commit removed the service. `gitmesh add` would lose its settings."""
+    if checkout.assignments_of(module_of(name)):
+        return
+    pattern = f"assignments/{node_of(name) or '*'}/{module_of(name)}.yaml"
+    last_deletion = ("log", "-1", "--diff-filter=D", "--name-only", "--format=%h")
+    if found := git_output(checkout.folder, *last_deletion, "--", pattern):
+        commit, *paths = found.split()
+        if checkout.files.keys().isdisjoint(paths):
+            restore = shlex.join(("git", "restore", f"--source={commit}~", *(f":/{path}" for path in paths)))
+            raise RefusedError(
+                f"{name} was removed in {commit}; to add it again with its settings, restore its assignment",
+                f"{restore} && gitmesh sync --commit",
+            )
 
 
 def _choose_version(checkout: Checkout, service: Assignment) -> tuple[_Version, list[str]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 from pathlib import Path
 
@@ -214,3 +215,15 @@ def test_a_default_provider_that_stays_is_named(world: World) -> None:
     deploy(world, "choose route caddy@sparta")
     (warning,) = roll_back(world, "gitea --yes")["rollback"]["warnings"]
     assert "gitmesh choose route" in warning
+
+
+@pytest.mark.parametrize("name", ["gitea", "gitea@athens"])
+def test_hint_for_a_removed_service_restores_its_settings(world: World, name: str) -> None:
+    good = deploy(world, "set gitea env.COLOUR=green")
+    deploy(world, "remove gitea")
+    refused = gitmesh("rollback", name, "--repo", world.mesh)
+    assert refused.exit_code == 3
+    restore, _, _ = refused.output.rpartition("try: git ")[2].partition(" && ")
+    git(world.mesh, *shlex.split(restore))
+    deploy(world)
+    assert not changed_since(world, good)
