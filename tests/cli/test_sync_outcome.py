@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.app.nodes.await_deployment import Outcome, outcome_of
-from gitmesh.app.nodes.sync_rounds import Round
+from gitmesh.app.nodes.sync_rounds import Goal, Round, _relevant_causes
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.report.causes import Cause, causes_of
 from gitmesh.report.overview import Overview, render
 from gitmesh.report.serving import serving_versions
-from gitmesh.report.status import MeshStatus, NodeStatus
+from gitmesh.report.status import MeshStatus, NodeStatus, Use
 
 STARTING = Condition("web@athens", Reason.STARTING, "")
 HELD = Condition("web@thebes", Reason.AWAITS_ROLLOUT, "")
@@ -88,3 +88,25 @@ def test_outcome_of_a_removal_claims_nothing_about_other_services() -> None:
     text = render(Overview.of(round_of(ROLLED_BACK).status).about(["removed@delphi"]))
     assert "selected" in text.splitlines()[0]
     assert "no node" not in text
+
+
+@pytest.mark.parametrize("of_peer", [[], [UNREACHABLE]])
+@pytest.mark.parametrize(
+    ("name", "uses", "counts"),
+    [
+        ("web", [], False),
+        ("web", [Use("web@delphi", "database", "other@sparta")], True),
+        ("web", [Use("other@sparta", "api", "web@delphi")], True),
+        ("delphi", [], True),
+    ],
+)
+def test_silent_tunnel_counts_unless_the_service_has_no_use_for_the_peer(
+    of_peer: list[Condition], name: str, uses: list[Use], counts: bool
+) -> None:
+    tunnel = Condition("delphi", Reason.TUNNEL_SILENT, "", on="sparta")
+    nodes = [
+        NodeStatus("delphi", 1, assignments={"web@delphi": "applied"}, conditions=[tunnel]),
+        NodeStatus("sparta", 1, assignments={"other@sparta": "applied"}, conditions=of_peer),
+    ]
+    status = MeshStatus("hellas", 1, "", nodes, uses=uses)
+    assert bool(_relevant_causes(status, Goal([name]))) is counts

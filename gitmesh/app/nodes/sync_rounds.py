@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Generator, Hashable, Iterator,
 from contextlib import closing
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.nodes.mesh_status import status_reader
 from gitmesh.app.nodes.poller import Poller
@@ -136,7 +137,7 @@ def _wake_nodes(poller: Poller, round_: Round, tags: _Tags, checkout: Checkout, 
 
 def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
     """Return the causes that concern main or the goal, including providers that have not pulled."""
-    overview = Overview.of(status)
+    overview = Overview.of(_without_unused_tunnels(status, goal.names) if goal.names else status)
     causes = [each for each in overview.causes if each.condition.reason not in BACKUP_REASONS]
     if goal.names:
         own = overview.about(goal.names)
@@ -149,6 +150,23 @@ def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
             if each in own.causes or each.condition.key in behind or MAIN in each.concerns
         ]
     return [each for each in causes if MAIN in each.concerns or not goal.ignores(each)]
+
+
+def _without_unused_tunnels(status: MeshStatus, names: Collection[str]) -> MeshStatus:
+    """Drop the silent tunnels that `names` do not need, because every node has one to an offline node."""
+    named = Overview(status, ()).about(names).status.nodes
+    ids = {id_ for node in named for id_ in node.assignments}
+    needed = {node.node for node in named}
+    for use in status.uses:
+        if use.consumer in ids or use.provider in ids:
+            needed |= {node_of(use.consumer), node_of(use.provider)}
+
+    def is_relevant(condition: Condition) -> bool:
+        is_tunnel = condition.reason is Reason.TUNNEL_SILENT
+        return not is_tunnel or condition.subject in names or condition.on in needed
+
+    nodes = [replace(node, conditions=list(filter(is_relevant, node.conditions))) for node in status.nodes]
+    return replace(status, nodes=nodes)
 
 
 def _nodes_of(cause: Cause, status: MeshStatus, checkout: Checkout) -> Iterator[str]:
