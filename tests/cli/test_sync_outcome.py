@@ -6,6 +6,7 @@ import pytest
 
 from gitmesh.app.nodes.await_deployment import Outcome, outcome_of
 from gitmesh.app.nodes.sync_rounds import Goal, Round, _relevant_causes
+from gitmesh.cli.output.sync import describe_verdict
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.report.causes import Cause, causes_of
 from gitmesh.report.overview import Overview, render
@@ -110,3 +111,9 @@ def test_silent_tunnel_counts_unless_the_service_has_no_use_for_the_peer(
     ]
     status = MeshStatus("hellas", 1, "", nodes, uses=uses)
     assert bool(_relevant_causes(status, Goal([name]))) is counts
+
+
+def test_verdict_suggests_a_command_for_the_delaying_service():
+    paused = Condition("db@athens", Reason.ASSIGNMENT_PAUSED, "", Severity.PAUSED)
+    assert describe_verdict(Outcome.TIMED_OUT, [paused, STARTING]).endswith("gitmesh logs web@athens")
+    assert describe_verdict(Outcome.INCOMPLETE, [STARTING, paused]).endswith("gitmesh resume db@athens")

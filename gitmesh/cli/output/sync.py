@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from time import monotonic
@@ -12,6 +13,7 @@ from msgspec import Struct
 from gitmesh.app.nodes.await_deployment import Outcome, WaitResult
 from gitmesh.app.sync import sync_mesh, unreachable_sites
 from gitmesh.cli.output.screen import stdout_screen
+from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.report.overview import as_json
 from gitmesh.report.safe import safe
 from gitmesh.report.serving import serving_versions
@@ -24,6 +26,10 @@ _VERDICTS = {
     "awaits-approval": "main is waiting for approval\n  try: gitmesh approve && gitmesh sync",
     "incomplete": "main is not applied everywhere yet\n  try: gitmesh status --watch",
     "timed-out": "the wait timed out, and the deployment continues\n  try: gitmesh sync",
+}
+_SERVICE_COMMANDS = {
+    (Outcome.INCOMPLETE, Reason.ASSIGNMENT_PAUSED): "resume",
+    (Outcome.TIMED_OUT, Reason.STARTING): "logs",
 }
 _EXIT_CODES = {Outcome.HEALTHY: 0, Outcome.PAUSED: 0, Outcome.REFUSED: 3}
 
@@ -57,7 +63,7 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int, pa
     result = WaitResult(outcome, last, names)
     overview = result.overview
     sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
-    verdict = _describe_unreachable(sites) if sites else _VERDICTS[outcome]
+    verdict = _describe_unreachable(sites) if sites else describe_verdict(outcome, last.conditions)
     document = {
         "v": 1,
         "result": outcome,
@@ -68,6 +74,14 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int, pa
     }
     text = f"{result.describe(repo, stdout_screen())}\n{verdict}"
     return SyncOutput(text, document, _EXIT_CODES.get(outcome, 1))
+
+
+def describe_verdict(outcome: Outcome, conditions: Sequence[Condition]) -> str:
+    """Return the last lines of a sync, with a command for the first service that has delayed it."""
+    for each in conditions:
+        if command := _SERVICE_COMMANDS.get((outcome, each.reason)):
+            return f"{_VERDICTS[outcome]}\n  or: gitmesh {command} {safe(shlex.quote(each.subject))}"
+    return _VERDICTS[outcome]
 
 
 def _describe_unreachable(sites: Mapping[str, str]) -> str:
