@@ -20,7 +20,8 @@ from tests.lab.lab import lab
 from tests.lab.machine import Machine
 from tests.lab.quadlet import quadlet as generator
 
-_ANY = st.characters(exclude_characters="\0", exclude_categories=["Cs"])
+# systemd refuses a unit that contains a Unicode noncharacter, such as U+FFFE. Those are in category Cn.
+_ANY = st.characters(exclude_characters="\0", exclude_categories=["Cs", "Cn"])
 _WORDS = st.text(st.sampled_from("%$\\\"' \t\n;#{}()=~*`h") | _ANY, max_size=12)
 _COMMANDS = st.lists(st.lists(_WORDS, min_size=1, max_size=8), min_size=15, max_size=25)
 _FEW = settings(
