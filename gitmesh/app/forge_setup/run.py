@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
-from functools import cache, partial
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -29,9 +28,10 @@ from gitmesh.app.forge_setup.ssh_access import (
     plan_user_key,
     read_public_key,
 )
+from gitmesh.app.forge_setup.switch_goal import SwitchStage
+from gitmesh.app.nodes.await_deployment import await_deployment
 from gitmesh.app.nodes.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
-from gitmesh.app.nodes.poller import Poller
-from gitmesh.app.nodes.waker import Waker
+from gitmesh.app.nodes.mesh_status import status_reader
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning
@@ -44,7 +44,6 @@ from gitmesh.forge.connect import detect_kind, normalise_url, open_forge
 from gitmesh.forge.settings import plan_access, plan_protection, plan_repositories
 from gitmesh.repo.git.transport import Access, RemoteError, RepoError, without_credentials
 
-_PULL_REST_SECONDS = 5
 _CI_CONTROLLERS = (".github/workflows/deploy.yml", ".gitlab/deploy.yml")
 
 
@@ -124,6 +123,7 @@ class _Setup(Struct):
     mailbox: Forge
     on_progress: Callable[[str], None]
     result: SetupResult
+    registered: NeededKeys | None = None
 
     def run(self) -> None:
         folder, ci = self.clone.folder, ci_files(self.origin.kind)
@@ -160,8 +160,9 @@ class _Setup(Struct):
             ready = fetch_progress(after, old)
             self._update_keys(after, ready.keys, is_moving=bool(old))
         else:
-            ready = self._await_access(after, old, controller)
-            if blockers := ready.blockers(controller, is_moving=bool(old)):
+            find_blockers = partial(NodeProgress.blockers, controller=controller, is_moving=bool(old))
+            ready = self._await_stage(after, old, controller, find_blockers)
+            if blockers := find_blockers(ready):
                 self.result.waiting |= blockers
                 self.result.notes += [cancel_hint(self.clone)] if old else []
                 return
@@ -250,21 +251,6 @@ class _Setup(Struct):
         )
         self.clone.git("push", "--quiet", "--set-upstream", "origin", "main", failed="cannot push main")
 
-    def _await_access(self, checkout: Checkout, old: str | None, controller: str) -> NodeProgress:
-        """Register keys as nodes report them, until freezing or protecting origin would stop no deploys."""
-
-        def fetch() -> NodeProgress:
-            tested = self.history.nodes_with_access(checkout.mesh.mailbox) if old else ()
-            return fetch_progress(checkout, old, tested)
-
-        registered = None
-        blockers = partial(NodeProgress.blockers, controller=controller, is_moving=bool(old))
-        for progress in self._poll(checkout, controller, fetch, blockers):
-            if progress.keys != registered:
-                self._update_keys(checkout, progress.keys, is_moving=bool(old))
-            registered = progress.keys
-        return progress
-
     def _move(self, old: str, origin: str, mailbox: str, *, is_frozen: bool) -> None:
         def freeze() -> None:
             try:  # a forge may reject the history, for example because of a large file or a push rule
@@ -292,23 +278,22 @@ class _Setup(Struct):
             self._step("history", "copy the branches, the deployment and the mailbox", copy)
         self._step("clone", "use it as this clone's origin", switch_clone)
 
-    def _update_keys(self, checkout: Checkout, keys: NeededKeys, *, is_moving: bool = False) -> None:
+    def _update_keys(self, checkout: Checkout, keys: NeededKeys, *, is_moving: bool) -> None:
+        if keys == self.registered:
+            return
         # Gitea fails to list the pull requests of an empty repository.
         skipped = {} if is_moving else nodes_under_review(checkout, self.origin)
         for node, url in skipped.items():
             self.on_progress(f"skipping the keys of {node} until {url} is merged or closed")
         self._apply(plan_deploy_keys(self.origin, self.mailbox, keys, skipped=skipped))
+        self.registered = keys
 
     def _await_nodes(self, checkout: Checkout, last: NodeProgress, controller: str) -> None:
         """Register keys as nodes report them, until all nodes have switched."""
         if self.options.dry_run:
             self.result.waiting |= last.pending
             return
-        fetch = partial(fetch_progress, checkout, None)
-        for progress in self._poll(checkout, controller, fetch, lambda each: each.pending):
-            if progress.keys != last.keys:
-                self._update_keys(checkout, progress.keys)
-            last = progress
+        last = self._await_stage(checkout, None, controller, lambda each: each.pending)
         self.result.waiting |= last.pending
         if last.pending:
             return
@@ -318,25 +303,31 @@ class _Setup(Struct):
         if holder := checkout.resolve()[0].holders.get("mesh-git"):
             self.result.notes.append(f"retire the old host: gitmesh remove {holder} --pr")
 
-    def _poll(
+    def _await_stage(
         self,
         checkout: Checkout,
+        old: str | None,
         controller: str,
-        fetch: Callable[[], NodeProgress],
         awaited: Callable[[NodeProgress], dict[str, str]],
-    ) -> Iterator[NodeProgress]:
-        """Yield the progress until nothing is `awaited`. The status cannot be read across two mailboxes."""
-        report = cache(self.on_progress)
-        with closing(Waker(checkout)) as waker:
-            poller = Poller(waker, self.options.wait_seconds / 60, report)
-            for progress in poller.readings(fetch):
-                yield progress
-                if not (names := awaited(progress)) or not self.options.wait_seconds:
-                    return
-                report(f"waiting for {'the deployment' if 'main' in names else ', '.join(names)}")
-                for node in sorted({controller, *names} & checkout.mesh.nodes.keys()):
-                    if progress.is_deployed:
-                        poller.wake(node, rest=_PULL_REST_SECONDS)
+    ) -> NodeProgress:
+        """Register keys as nodes report them, until nothing is `awaited`. Return the last progress."""
+
+        def advance() -> NodeProgress:
+            tested = self.history.nodes_with_access(checkout.mesh.mailbox) if old else ()
+            progress = fetch_progress(checkout, old, tested)
+            self._update_keys(checkout, progress.keys, is_moving=bool(old))
+            return progress
+
+        progress, seconds = advance(), self.options.wait_seconds
+        if not (seconds and progress.is_deployed and awaited(progress)):
+            return progress
+        mailbox = old and (git_output(checkout.folder, "config", PREVIOUS_MAILBOX) or old)
+        stage = SwitchStage(progress, advance, awaited, status_reader(checkout.folder, mailbox=mailbox))
+        result = await_deployment(checkout, stage.goal(controller, seconds), seconds // 60, self.on_progress)
+        if not old or awaited(stage.progress):  # otherwise, the move and another wait follow
+            for line in result.caveats:
+                self.on_progress(line)
+        return stage.progress
 
     def _step(self, setting: str, description: str, apply: Callable[[], object]) -> None:
         self._apply([ForgeChange(self.origin.full_name, setting, description, apply)])

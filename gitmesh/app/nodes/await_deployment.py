@@ -52,15 +52,18 @@ class WaitResult(Struct, frozen=True):
             return whole
         return Overview(whole.about(self.names).status, self.last.causes, narrowed=True)
 
-    def describe(self, repo: Path | None, screen: Screen = PIPE) -> str:
-        """Return the final status, the unreachable nodes, and the services that run another version."""
-        overview = self.overview
-        lines = [
-            *self.remaining,
+    @property
+    def caveats(self) -> list[str]:
+        """Return lines for the unreachable nodes, and the services that run another version."""
+        return [
             *(f"unreachable: {node}: {error}" for node, error in sorted(self.last.unreachable.items())),
-            *serving_lines(overview.status),
+            *serving_lines(self.overview.status),
         ]
-        return "\n".join([render(overview, ssh_prefix_lookup(repo), screen=screen), *map(safe, lines)])
+
+    def describe(self, repo: Path | None, screen: Screen = PIPE) -> str:
+        """Return the final status, what remains, and the caveats."""
+        status = render(self.overview, ssh_prefix_lookup(repo), screen=screen)
+        return "\n".join([status, *map(safe, (*self.remaining, *self.caveats))])
 
 
 def await_deployment(

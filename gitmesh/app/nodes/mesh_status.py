@@ -283,10 +283,17 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
     return status_reader(repo, credentials)()
 
 
-def status_reader(repo: Path | None, credentials: Path | None = None) -> Callable[[], MeshStatus]:
-    """Read the clone once, and return a function that polls the status. Both raise like `collect_status`."""
+def status_reader(
+    repo: Path | None, credentials: Path | None = None, mailbox: str | None = None
+) -> Callable[[], MeshStatus]:
+    """Read the clone once, and return a function that polls the status. Both raise like `collect_status`.
+
+    `mailbox` replaces the one in mesh.yaml.
+    """
     settings = open_settings(repo)
     checkout = open_readable(repo) if settings.mesh.broken or not settings.mesh.id else settings
+    if mailbox:
+        checkout = replace(checkout, mesh=replace(checkout.mesh, mailbox=mailbox))
     seen = seen_history(checkout.folder, checkout.mesh.branch)
     return lambda: status_of(_fetch_verified(checkout, credentials, mail=True), credentials, seen)
 

@@ -70,6 +70,8 @@ class Goal(Struct, frozen=True):
     """How many seconds a failure must last to end the wait."""
     needs_reports: bool = False
     """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
+    read_status: Callable[[], MeshStatus] | None = None
+    """Replaces the clone's `status_reader`."""
 
 
 def sync_rounds(
@@ -81,7 +83,7 @@ def sync_rounds(
         closing(Waker(checkout)) as waker,
         using_ssh_options({url: sharing_options(ssh_destination(url)) for url in remotes}),
     ):
-        read_status = status_reader(checkout.folder)
+        read_status = goal.read_status or status_reader(checkout.folder)
         poller, affected = Poller(waker, minutes, on_waiting), set[str]()
         # In this order, the status includes the reports of all finished pulls.
         for finished, status in poller.readings(lambda: (dict(waker.finished), read_status())):
