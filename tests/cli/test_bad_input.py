@@ -276,6 +276,14 @@ def test_a_commit_without_a_mesh(tmp_path: Path, capsys: pytest.CaptureFixture[s
     assert "mesh.yaml" in done.output
 
 
+def test_missing_revision_names_the_current_folder(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit(write_mesh(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    assert_error(gitmesh(capsys, "check", "--revision=nope"), f"{tmp_path} has no commit", "git -C . fetch")
+
+
 def test_a_folder_that_is_no_repo(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     write_mesh(tmp_path)
     done = gitmesh(capsys, "check", "--repo", tmp_path, "--revision", "HEAD")

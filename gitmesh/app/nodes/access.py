@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.log import warn
 from gitmesh.app.names import matching_ids, select_id
 from gitmesh.core.model.ids import module_of, node_of
 
@@ -68,7 +69,7 @@ class Target(Struct, frozen=True):
             deployed = fetch_published(repo, credentials).record.assignments
             name = select_id(name, deployed, "deployed service", fix="gitmesh status")
         elif "@" in name and (repo or in_a_clone()):
-            _reject_misspelt_node(node_of(name), repo)
+            _check_against_clone(name, repo)
         return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
 
 
@@ -84,15 +85,20 @@ def names_service(name: str, root: Path, repo: Path | None) -> bool:
     return name not in mesh.nodes and bool(matching_ids(name, mesh.assignments))
 
 
-def _reject_misspelt_node(node: str, repo: Path | None) -> None:
-    """Raise `UsageError` if `node` looks misspelt. Other unknown nodes may be newer than this clone."""
+def _check_against_clone(id_: str, repo: Path | None) -> None:
+    """Raise `UsageError` if the node looks misspelt, and warn if the service is assigned elsewhere.
+
+    The node may run it all the same, because the node or this clone may be behind.
+    """
     from gitmesh.app.workspace.checkout import open_mesh
 
-    nodes = list(open_mesh(repo).mesh.nodes)
-    if node not in nodes and (hint := did_you_mean(node, nodes)):
+    mesh, node = open_mesh(repo).mesh, node_of(id_)
+    if node not in mesh.nodes and (hint := did_you_mean(node, list(mesh.nodes))):
         raise UsageError(
             f"unknown node `{node}`{hint}", f"gitmesh … --on {node}  # if the node is not in this clone yet"
         )
+    if id_ not in mesh.assignments and (others := matching_ids(module_of(id_), mesh.assignments)):
+        warn(f"warning: this clone assigns {module_of(id_)} elsewhere: {', '.join(others)}")
 
 
 def this_node(root: Path) -> str:

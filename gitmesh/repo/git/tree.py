@@ -302,15 +302,15 @@ def _resolve_commit(path: Path, revision: str) -> str:
     raise_if_dubious_ownership(path, done.stderr)
     inside = query_git(path, "rev-parse", "--is-shallow-repository")
     if inside.returncode:
-        raise RepoError(f"{path} is not a git repository", f"git init {folder}")
+        raise RepoError(f"{path.absolute()} is not a git repository", f"git init {folder}")
     if query_git(path, "rev-list", "-n1", "--all").stdout == b"":
-        raise RepoError(f"{path} has no commit yet", f"git -C {folder} commit")
+        raise RepoError(f"{path.absolute()} has no commit yet", f"git -C {folder} commit")
     if inside.stdout.strip() == b"true":
         raise RepoError(
-            f"{path} is a shallow clone and does not have {escape_path(revision)}",
+            f"{path.absolute()} is a shallow clone and does not have {escape_path(revision)}",
             f"git -C {folder} fetch --unshallow",
         )
-    raise RepoError(f"{path} has no commit {escape_path(revision)}", f"git -C {folder} fetch")
+    raise RepoError(f"{path.absolute()} has no commit {escape_path(revision)}", f"git -C {folder} fetch")
 
 
 def _prefetch_partial_clone(path: Path, commit: str) -> None:

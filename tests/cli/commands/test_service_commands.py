@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.errors import UsageError
+from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.restore import locate_database
 from gitmesh.core.model import codec
 from gitmesh.core.model.record import Record
@@ -116,6 +117,11 @@ def test_arguments_are_forwarded_intact_over_ssh(
     monkeypatch.chdir(world.mesh)
     assert gitmesh(*shlex.split(typed)).exit_code == 7
     assert (tmp_path / "said").read_text().splitlines() == [host, *shlex.split(there)]
+
+
+def test_wrong_node_names_the_assignment(world: World, monkeypatch) -> None:
+    monkeypatch.setattr("gitmesh.app.nodes.access.route_to", lambda *_: Route(HERE))
+    assert "gitea@athens" in gitmesh("logs", "gitea@delphi", "--repo", world.mesh).stderr
 
 
 def test_restore_finds_a_database_by_any_name(settled: World) -> None:
