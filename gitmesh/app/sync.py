@@ -19,6 +19,7 @@ from gitmesh.app.workspace.edited_tags import describe_edited_tag
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted, last_seen_commit
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.origin import fetch_origin_state
+from gitmesh.app.workspace.pull_requests import unmerged_requests
 from gitmesh.core.model.condition import MAIN
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RepoError
@@ -48,6 +49,8 @@ def sync_mesh(
                 with fetch_origin_state(checkout.folder):
                     pass
         _warn_about_edited_tags(status, checkout)
+    if requests := unmerged_requests(checkout.folder):
+        warn(safe(f"note: open pull requests are not deployed until they are merged: {' '.join(requests)}"))
     return result.outcome, result.last
 
 

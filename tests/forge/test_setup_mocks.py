@@ -6,12 +6,14 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import time
 from pathlib import Path
 
 import pytest
 from click.testing import Result
 
+from gitmesh.app.nodes.waker import START_DEPLOY, Waker
 from gitmesh.deploy.standby import CI, ROLE_VARIABLE, STANDBY
 from gitmesh.trust.documents import MOVED_REF
 from tests.cli.mesh_setup import gitmesh
@@ -122,6 +124,43 @@ def test_running_mesh_moves(site: World, mock: MockForge, keys: str) -> None:
     repaired = validated_json("forge-setup", set_up(site, 0))
     assert list(map(len, registered)) == [2, 2]
     assert any("token" in each for each in repaired["next"]) is isinstance(mock, MockGitHub)
+
+
+def test_one_run_drives_the_switch_despite_an_unreachable_node(
+    site: World, mock: MockForge, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """athens has no SSH login, and its timer fires whenever delphi pulls."""
+
+    def run_as_root(_: Waker, node: str, script: str) -> None:
+        if node != "delphi":
+            raise ConnectionError("no login")
+        command, nodes = ("deploy", [node]) if START_DEPLOY in script else ("pull", [node, "athens"])
+        for each in nodes:
+            subprocess.run([sys.executable, "-m", "gitmesh", command, "--root", site.root(each)], check=False)
+
+    start(site, "delphi", "athens")
+    monkeypatch.setattr(Waker, "_run_as_root", run_as_root)
+    done = gitmesh("forge", "setup", f"{mock.url}/acme/mesh", "--wait=1", "--repo", site.mesh)
+    assert done.exit_code == 0, (done.output, done.exception)
+    assert "unreachable: athens: no login" in done.output
+    assert site.installed("athens").origin == "git@127.0.0.1:acme/mesh.git"
+
+
+def test_sync_names_a_pull_request_only_while_it_is_open(
+    site: World, mock: MockForge, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gitmesh.app.nodes.poller.Poller.elapsed", 60)  # read the status only once
+    mock.write("POST", "/orgs/acme/repos", {"name": "mesh"})
+    declare_forge(site, mock)
+    start(site, "delphi")
+    gitmesh("node", "pause", "delphi", "--reason=test", "--until=2099-01-01", "--pr", "--repo", site.mesh)
+    requests, sync = mock.objects["/repos/acme/mesh/pulls"], ("sync", "--wait=1", "--repo", site.mesh)
+    url, while_open = requests[0]["html_url"], gitmesh(*sync)
+    assert url in while_open.stderr
+    requests.clear()
+    assert url not in gitmesh(*sync).stderr
+    monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: "")
+    assert gitmesh(*sync).stdout.splitlines()[-1] == while_open.stdout.splitlines()[-1]
 
 
 def test_disabled_deploy_keys_leave_the_mesh_unchanged(site: World, mock: MockGitHub) -> None:

@@ -66,6 +66,18 @@ def ensure_pull_request(folder: Path, branch: str, title: str, link: str | None 
         return PushedBranch(branch, link, error.message)
 
 
+def unmerged_requests(folder: Path) -> list[str]:
+    """Return the URLs of the open pull requests of this clone's branches, or none if the forge cannot say."""
+    listed = git_output(folder, "branch", "--no-merged=origin/main", "--format=%(refname:lstrip=2)")
+    if not listed or not (location := reviewed_forge(folder)):
+        return []
+    try:  # git cannot tell an open request from one that was squashed or closed
+        requests = open_forge(location.kind, location.url).pull_requests()
+    except ForgeError:
+        return []
+    return [each.url for each in requests if each.branch in listed.splitlines() and not each.from_fork]
+
+
 def _plan_body(folder: Path, branch: str) -> str:
     """Return a pushed branch's plan or refusals as Markdown. It names the commit, since more may follow."""
     # A single-branch clone does not track the branches that it pushes.
