@@ -69,7 +69,8 @@ def _fetch(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | 
     }
     if not wanted or any("*" not in source and source not in theirs for source, _ in pairs):
         return None
-    if "--depth=1" in options and any(origin[theirs[ref]].parent_ids for ref in wanted.values()):
+    has_depth = any(each.startswith("--depth=") for each in options)
+    if has_depth and any(origin[theirs[ref]].parent_ids for ref in wanted.values()):
         return None
     if "--prune" in options:
         for name in ours.keys() - wanted.keys():

@@ -9,7 +9,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.screen import PIPE, Screen
-from gitmesh.report.status import MeshStatus, format_age
+from gitmesh.report.status import STOPPED, MeshStatus, format_age
 from gitmesh.report.wording import in_utc, join_with_and
 
 
@@ -34,7 +34,8 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     if backups_are_off(status):
         yield "backups are off; to turn them on: gitmesh backup enable URL"
     report = backups_of(status)
-    sets = {name: each for name, each in report.sets.items() if each.due}
+    stopped = {id_ for node in status.nodes for id_, state in node.assignments.items() if state == STOPPED}
+    sets = {name: each for name, each in report.sets.items() if each.due or (each.points and name in stopped)}
     saved = {name: each for name, each in sets.items() if each.points}
     for is_verified in (True, False):
         if group := {name: each for name, each in saved.items() if bool(each.verified) == is_verified}:

@@ -23,7 +23,7 @@ def node_lines(
         for id_ in node.assignments:
             prefix = f"  {id_:<{width}}  {states[id_]} "
             for why in _collapse_waits(node.why.get(id_, ()), node.waits_on) or [""]:
-                text = with_ssh(why, node.node, ssh)
+                text = with_ssh(why.removeprefix(f"{states[id_]} "), node.node, ssh)
                 yield from screen.for_message(why).wrap(text, prefix, states[id_], _DETAIL_INDENT)
             for remark in collapse_remarks(node.remarks.get(id_, ())):
                 text = with_ssh(remark, node.node, ssh)

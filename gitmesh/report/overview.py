@@ -103,6 +103,10 @@ _OVERDUE_EXPLANATIONS = {
     Reason.AWAITS_APPROVAL: "signatures have been missing for days",
     Reason.AWAITS_DEPLOY: "the controller has not run, has failed, or is holding the deploy back",
 }
+_AWAITED_EVENTS = {
+    **dict.fromkeys((Reason.STARTING, Reason.UNHEALTHY, Reason.CONTAINER_ENDED), " to become healthy"),
+    **dict.fromkeys((Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT), " to report"),
+}
 _AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
 _QUOTES_LAST_LINE = (Reason.CONTAINER_ENDED, Reason.STARTING)
 _BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
@@ -186,7 +190,6 @@ class Overview(Struct, frozen=True, dict=True):
         failed_subjects = [
             each.condition.subject for each in self._causes_with(Severity.FAILED, Severity.OVERDUE)
         ]
-        waiting = [each.condition.subject for each in self._causes_with(Severity.WAITING)]
         paused = [each.condition.subject for each in self._causes_with(Severity.PAUSED)]
         if failed_subjects:
             return f"something is wrong with {join_with_and(failed_subjects)}"
@@ -195,8 +198,11 @@ class Overview(Struct, frozen=True, dict=True):
             parts.append(f"{join_with_and(down)} {'is' if len(down) == 1 else 'are'} down")
         if paused:
             parts.append(f"paused: {join_with_and(paused)}")
-        if waiting:
-            parts = [*(parts or ["nothing is wrong"]), f"waiting for {join_with_and(waiting)}"]
+        waiting: dict[str, list[str]] = {}
+        for cause in self._causes_with(Severity.WAITING):
+            event = _AWAITED_EVENTS.get(cause.condition.reason, "")
+            waiting.setdefault(event, []).append(cause.condition.subject)
+        parts += [f"waiting for {join_with_and(names)}{event}" for event, names in waiting.items()]
         if not parts and STOPPED in self.states.values():
             return "all services are healthy or stopped"
         return "; ".join(parts) or "all services are healthy"

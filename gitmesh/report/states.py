@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from gitmesh.core.model.condition import BACKUP_REASONS, Severity
+from msgspec.structs import replace
+
+from gitmesh.core.model.condition import BACKUP_REASONS, Reason, Severity
 from gitmesh.report.causes import Cause
 from gitmesh.report.status import (
     APPLIED,
@@ -49,7 +51,7 @@ def states_by_name(status: MeshStatus, causes: Iterable[Cause], down: Collection
     problems = dict.fromkeys(down, DOWN)
     for cause in causes:
         if cause.condition.reason not in BACKUP_REASONS:
-            for name in cause.concerns:
+            for name in _impaired_by(cause):
                 problems.setdefault(name, cause.condition.severity.value)
     states = {}
     for node in status.nodes:
@@ -58,6 +60,14 @@ def states_by_name(status: MeshStatus, causes: Iterable[Cause], down: Collection
         services = {states[id_] for id_ in node.assignments}
         states[node.node] = _node_state(node, problems.get(node.node, ""), services, status.seq)
     return states
+
+
+def _impaired_by(cause: Cause) -> set[str]:
+    """Return what the cause concerns, except for nodes that merely have a tunnel to an absent peer."""
+    if cause.condition.reason is Reason.TUNNEL_SILENT:
+        return cause.concerns  # either end may be at fault
+    follow = tuple(each for each in cause.follow if each.reason is not Reason.TUNNEL_SILENT)
+    return replace(cause, follow=follow).concerns
 
 
 def _service_state(reported: str, problem: str) -> str:

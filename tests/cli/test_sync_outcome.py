@@ -117,3 +117,7 @@ def test_verdict_suggests_a_command_for_the_delaying_service():
     paused = Condition("db@athens", Reason.ASSIGNMENT_PAUSED, "", Severity.PAUSED)
     assert describe_verdict(Outcome.TIMED_OUT, [paused, STARTING]).endswith("gitmesh logs web@athens")
     assert describe_verdict(Outcome.INCOMPLETE, [STARTING, paused]).endswith("gitmesh resume db@athens")
+
+
+def test_hint_keeps_the_selected_names() -> None:
+    assert "gitmesh sync web\n" in describe_verdict(Outcome.TIMED_OUT, [STARTING], ["web"])

@@ -27,3 +27,10 @@ def test_moving_application_is_not_listed_as_lacking_backups() -> None:
     sets = dict.fromkeys((CADDY, GITEA), BackupStatus(due=1))
     (missing,) = summary(sets, Condition(GITEA, Reason.TRANSFERRING, ""))
     assert CADDY in missing and GITEA not in missing
+
+
+def test_stopped_application_keeps_its_backups_listed() -> None:
+    sets = {CADDY: BackupStatus(), GITEA: BackupStatus(points=POINTS)}
+    node = NodeStatus("athens", assignments=dict.fromkeys(sets, "stopped"), backups=BackupReport(sets))
+    (saved,) = backup_summary(MeshStatus("hellas", 1, "", [node], now=600))
+    assert GITEA in saved and CADDY not in saved

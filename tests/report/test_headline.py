@@ -49,3 +49,11 @@ def test_list_agrees_with_the_headline(state: str) -> None:
     athens = replace(status.nodes[0], assignments=dict.fromkeys(APPS, state))
     overview = Overview.of(replace(status, nodes=[athens, *status.nodes[1:]]))
     assert [each.id for each in services_of(overview) if each.state == DOWN] == overview.down == list(APPS)
+
+
+def test_headline_says_only_what_is_known_about_a_wait() -> None:
+    behind = Condition("athens", Reason.AWAITS_PULL, "has not accepted deploy 2")
+    assert build_overview(athens=[behind]).summary == "waiting for athens to report"
+    overview = build_overview(athens=[behind], sparta=[RESTARTING])
+    assert overview.summary == f"waiting for {DATABASE} to become healthy; waiting for athens to report"
+    assert not overview.wrong

@@ -93,3 +93,17 @@ def test_status_wraps_sentences_but_not_commands() -> None:
 def test_untrusted_text_is_escaped() -> None:
     assert "\x1b" not in render(broken_database("\x1b[2J"), verbose=True)
     assert "\x1b" not in "".join(PIPE.table(HEADINGS, [["\x1b[2J"] * 4]))
+
+
+def test_node_does_not_take_the_state_of_an_absent_peer() -> None:
+    tunnel = Condition("delphi", Reason.TUNNEL_SILENT, "", on="athens")
+    states = build_overview(delphi=[tunnel], athens=[Condition("athens", Reason.AWAITS_PULL, "")]).states
+    assert (states["athens"], states["delphi"]) == ("waiting", "healthy")
+    mutual = build_overview(delphi=[tunnel], athens=[replace(tunnel, subject="athens", on="delphi")]).states
+    assert mutual["athens"] == mutual["delphi"] == "waiting"
+
+
+def test_detail_does_not_repeat_the_state() -> None:
+    why = "paused on its node"
+    overview = with_node(build_overview(), "delphi", assignments={EDGE: "paused"}, why={EDGE: [why]})
+    assert f"  {EDGE}  {why}" in render(overview, verbose=True).splitlines()

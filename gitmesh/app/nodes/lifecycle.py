@@ -19,6 +19,7 @@ from gitmesh.app.nodes.install import Survey, upgrade_host
 from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
 from gitmesh.app.nodes.shell_steps import StepCallback
 from gitmesh.app.nodes.this_machine import needs_root_error
+from gitmesh.app.nodes.waker import START_NEW_PULL
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, write_changes
@@ -27,12 +28,14 @@ from gitmesh.core.model.mesh import Json, Node
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.installation import NotEnrolledError, read_installation
 from gitmesh.host.node.pause import pause_assignment, pause_here, resume_here
+from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.pull.restart import resume as resume_assignment
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.nodes import parse_time
 from gitmesh.trust.documents import ReportedPause
 from gitmesh.trust.errors import VerificationError
 
+_REPORT_SECONDS = 20
 REVOKE_COMMAND = "gitmesh node revoke"
 
 
@@ -116,6 +119,16 @@ def pause_this_node(root: Path, reason: str, until: str) -> None:
     """Pause this machine immediately, without changing the mesh repository."""
     with _open_node_root(root, "gitmesh node pause") as files:
         pause_here(files, reason, parse_pause_end(until))
+
+
+def report_pause(root: Path) -> None:
+    """Run a pull, so that the mesh's status shows a local pause when the command returns."""
+    if not has_systemd(root):
+        return
+    try:
+        run("sh", "-c", START_NEW_PULL, limit=_REPORT_SECONDS)
+    except ContainerError:  # pausing must also work offline
+        warn("`gitmesh status` will show the pause after the node's next report")
 
 
 def resume_this_node(root: Path) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.lost_history import SeenHistory, lost_history_warnings, seen_history
+from gitmesh.app.nodes.missed_deploys import HistoryReader, fetch_missed, read_missed, unanswered_since
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
 from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
@@ -81,6 +82,7 @@ class PublishedMesh(Struct, frozen=True, dict=True):
     main: str
     mail: Mapping[str, Files]
     now: int
+    history: HistoryReader | None = None
 
     def slice(self, node: str) -> Slice | None:
         """Return the node's approved slice, or None if the approval does not include the node."""
@@ -214,7 +216,8 @@ def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool)
         checkout.folder,
         lambda cache: _fetch_refs(cache, origin, mailbox if mail else "", mesh.branch, access),
     )
-    return _verify_published(checkout, *fetched)
+    history = partial(fetch_missed, checkout.folder, origin, f"refs/heads/{mesh.branch}", access)
+    return replace(_verify_published(checkout, *fetched), history=history)
 
 
 def _verify_published(
@@ -395,6 +398,7 @@ def collect_node_statuses(origin: Origin) -> MeshStatus:
         main=state.commit,
         mail=mail,
         now=origin.now,
+        history=partial(read_missed, cache, state.seen.commit) if state.seen.commit else None,
     )
     declared = published.outlines()
     return MeshStatus(
@@ -611,9 +615,8 @@ def _reported_status(
         message = (
             f"has not accepted deploy {head.deploy.seq} (last report at {short_time(report.issued, now)})"
         )
-        behind = escalate_overdue(
-            Condition(node.node, Reason.AWAITS_PULL, message, since=head.deploy.issued), now
-        )
+        since = unanswered_since(head.deploy, report, published.history, staggered=staggered)
+        behind = escalate_overdue(Condition(node.node, Reason.AWAITS_PULL, message, since=since), now)
     return replace(node, conditions=[*node.conditions, behind])
 
 

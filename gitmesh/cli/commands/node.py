@@ -21,6 +21,7 @@ from gitmesh.app.nodes.lifecycle import (
     pause_node,
     pause_service,
     pause_this_node,
+    report_pause,
     resume_node,
     resume_service,
     resume_this_node,
@@ -310,10 +311,12 @@ def pause(
         )
         id_ = pause_service(root, name, reason, ends)
         click.echo(f"{id_} is paused until {until}: {reason}")
+        report_pause(root)
         return
     if name is None:
         pause_this_node(root, reason, until)
         click.echo(f"paused until {until}: {reason}")
+        report_pause(root)
         return
     with report_errors_as(form):
         save_and_print(pause_node(open_to_edit(repo), name, reason, until), form)

@@ -63,7 +63,7 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int, pa
     result = WaitResult(outcome, last, names)
     overview = result.overview
     sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
-    verdict = _describe_unreachable(sites) if sites else describe_verdict(outcome, last.conditions)
+    verdict = _describe_unreachable(sites) if sites else describe_verdict(outcome, last.conditions, names)
     document = {
         "v": 1,
         "result": outcome,
@@ -76,12 +76,15 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int, pa
     return SyncOutput(text, document, _EXIT_CODES.get(outcome, 1))
 
 
-def describe_verdict(outcome: Outcome, conditions: Sequence[Condition]) -> str:
+def describe_verdict(outcome: Outcome, conditions: Sequence[Condition], names: Sequence[str] = ()) -> str:
     """Return the last lines of a sync, with a command for the first service that has delayed it."""
+    verdict = _VERDICTS[outcome]
+    if names and outcome in (Outcome.AWAITS_APPROVAL, Outcome.INCOMPLETE, Outcome.TIMED_OUT):
+        verdict += f" {safe(shlex.join(names))}"
     for each in conditions:
         if command := _SERVICE_COMMANDS.get((outcome, each.reason)):
-            return f"{_VERDICTS[outcome]}\n  or: gitmesh {command} {safe(shlex.quote(each.subject))}"
-    return _VERDICTS[outcome]
+            return f"{verdict}\n  or: gitmesh {command} {safe(shlex.quote(each.subject))}"
+    return verdict
 
 
 def _describe_unreachable(sites: Mapping[str, str]) -> str:

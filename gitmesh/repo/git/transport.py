@@ -150,12 +150,14 @@ def fetch(
     access: Access | None = None,
     *,
     newest: bool = False,
+    depth: int = 0,
 ) -> dict[str, str]:
     """Fetch refs by name, and return the commit of each remote ref that exists.
 
     A refspec is `refs/x` or `refs/x:refs/y`. It is always forced, because counters in the documents decide
     which is newer. `refs/x/*:refs/y/*` fetches all matches and prunes `refs/y/`. Above `MAX_GLOB_REFS`, a
     missing ref costs two extra connections. `newest` skips history and receives changed files as deltas.
+    `depth` sets the number of commits to keep for each ref, and can deepen a shallow repository.
 
     The caller must have exclusive use of `repo`. Raises `RemoteError`, `DamagedRepoError`, `DiskFullError`.
     """
@@ -169,7 +171,7 @@ def fetch(
         repo,
         remote_url,
         prune=any("*" in source for source in pairs),
-        shallow=newest and not _is_shallow(repo),
+        depth=1 if newest and not _is_shallow(repo) else depth,
         limits=limits,
         access=access,
     )
@@ -302,25 +304,25 @@ def _run_fetch(
     specs: Sequence[str],
     *,
     prune: bool,
-    shallow: bool,
+    depth: int,
     limits: ResourceLimits,
     access: Access,
 ) -> subprocess.CompletedProcess[str]:
-    """Run `git fetch`. Retry after removing stale locks, and with full history if `shallow` fails."""
+    """Run `git fetch`. Retry after removing stale locks, and with full history if `depth` fails."""
     options = [
         *("--verbose", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules"),
         *("--no-auto-maintenance", "--no-show-forced-updates", "--jobs=1"),
         "--prune" if prune else "--no-prune",
-        *(["--depth=1"] if shallow else []),
+        *([f"--depth={depth}"] if depth else []),
     ]
     arguments = ["fetch", *options, "--", url, *specs]
     done = run_git(arguments, url, repo, limits, access)
     if done.returncode and ".lock': File exists" in done.stderr:
         remove_git_leftovers(repo)
         done = run_git(arguments, url, repo, limits, access)
-    if done.returncode == 1 and shallow:
+    if done.returncode == 1 and depth:
         # With `--depth`, git fails without a message if none of the refs exist.
-        arguments.remove("--depth=1")
+        arguments.remove(f"--depth={depth}")
         done = run_git(arguments, url, repo, limits, access)
     return done
 

@@ -63,7 +63,7 @@ def test_shows_running_and_waiting_services(told: MeshSetup) -> None:
     done = told.status(*NODES)
     assert done.exit_code == 0, "waiting is no failure"
     heading, *lines = done.output.splitlines()
-    assert heading == "hellas (selected services): nothing is wrong; waiting for athens and postgres@sparta"
+    assert heading == "hellas (selected services): waiting for athens to report; waiting for postgres@sparta"
     commit = git(told.mesh, "rev-parse", "HEAD")
     change = (
         rf"deploy 1 of commit {commit[:12]}: approved .* UTC, accepted by all but athens, healthy on delphi"

@@ -161,7 +161,7 @@ def test_watch_ends_when_healthy_or_failed(world: World, monkeypatch, pulls, cod
     monkeypatch.setattr("gitmesh.cli.commands.status.sleep", meanwhile)
     done = gitmesh("status", "--watch", "--repo", world.mesh)
     said = [line.removeprefix("hellas: ") for line in done.output.splitlines() if line.startswith("hellas: ")]
-    assert said[:2] == ["nothing is wrong; waiting for main", "nothing is wrong; waiting for athens"]
+    assert said[:2] == ["waiting for main", "waiting for athens to report"]
     assert (done.exit_code, len(said)) == (code, 3) and said[2].startswith(last)
 
 
@@ -236,3 +236,27 @@ def test_clone_detects_origin_rollback(world: World, monkeypatch, fetched: str) 
     git(world.mesh, "push", "-q", "origin", "main")
     replace(world.controller(), restored=True).deploy()
     assert not warnings(world)
+
+
+@pytest.mark.parametrize("more", [0, 5])
+def test_wait_starts_at_the_first_unanswered_deploy(tmp_path: Path, monkeypatch, more: int) -> None:
+    world = healthy_world(tmp_path, monkeypatch, more)
+    world.pass_time(DAY + 60)
+    world.round()
+    assert world.deploy(world.pass_time(1)).pushed
+    world.round()  # a large mesh does not report this renewal
+    first = world.now + 150
+    for value in "bcd":
+        change(world, monkeypatch, value)
+        world.deploy(world.pass_time(150))
+    world.pull("delphi")
+    (cause,) = status(world)["causes"]
+    assert (cause["subject"], cause["severity"], cause["since"]) == ("athens", "overdue", first)
+
+
+@pytest.mark.parametrize("name", [(), ("hello@athens",)])
+def test_local_pause_is_reported_immediately(world: World, monkeypatch, name: tuple[str, ...]) -> None:
+    monkeypatch.setattr("gitmesh.app.nodes.lifecycle.has_systemd", lambda _: True)
+    monkeypatch.setattr("gitmesh.app.nodes.lifecycle.run", lambda *_, limit: world.pull("athens"))
+    gitmesh("node", "pause", *name, f"--root={world.root('athens')}", "--reason=repair", "--until=2999-01-01")
+    assert [severity for severity, _ in causes(world)] == ["paused"]
