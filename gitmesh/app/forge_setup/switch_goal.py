@@ -32,6 +32,7 @@ class SwitchStage(Struct):
             ignores=lambda cause: cause.condition.reason is not Reason.ROLLED_BACK,
             patience=seconds,
             needs_reports=True,
+            outlasts_approval=True,
             read_status=self._read,
         )
 

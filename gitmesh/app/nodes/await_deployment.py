@@ -79,6 +79,8 @@ def await_deployment(
         for round_ in rounds:
             remaining = goal.remaining(round_) if goal.remaining and is_deployed(round_.status) else []
             outcome = outcome_of(round_, remaining if goal.remaining else None)
+            if outcome is Outcome.AWAITS_APPROVAL and goal.outlasts_approval:
+                outcome = None
             if outcome in (Outcome.FAILED, Outcome.REFUSED):
                 failing_since = failing_since or monotonic()
                 if monotonic() - failing_since < goal.patience:

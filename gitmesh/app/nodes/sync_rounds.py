@@ -70,6 +70,8 @@ class Goal(Struct, frozen=True):
     """How many seconds a failure must last to end the wait."""
     needs_reports: bool = False
     """Whether healthy nodes must keep pulling, because no condition shows the awaited work."""
+    outlasts_approval: bool = False
+    """Whether to keep waiting while the deployment needs an approval."""
     read_status: Callable[[], MeshStatus] | None = None
     """Replaces the clone's `status_reader`."""
 
