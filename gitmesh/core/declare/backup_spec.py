@@ -32,7 +32,9 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
             sets[node_of(id_)][id_] = found
             for each in found.databases.values():
                 served[node_of(each.provider)].append(each)
-    settings = replace(mesh.backup, schedule=in_zone(mesh.backup.schedule, mesh.timezone), exclude=())
+    settings = replace(
+        mesh.backup, schedule=in_zone(mesh.backup.schedule, mesh.timezone), exclude=(), schedules={}
+    )
     return {
         node: BackupSpec(
             settings=settings,
@@ -52,6 +54,8 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
     )
     databases = dict(_build_dumps(resolution, specs, id_))
     is_server = any(map(backups.is_dumped, mesh.modules[module_of(id_)].provides.values()))
+    schedules = mesh.backup.schedules if mesh.backup else {}
+    schedule = schedules.get(id_) or schedules.get(module_of(id_))
     return BackupSet(
         passwords=backups.password_ids(resolution.record, id_),
         directories={
@@ -65,6 +69,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
             for each in read
             if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
         },
+        schedule=in_zone(schedule, mesh.timezone) if schedule else "",
         scheduled=not is_server and not any(specs[each.provider].stopped for each in databases.values()),
     )
 

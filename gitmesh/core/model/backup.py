@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 CREDENTIAL = "backup-storage"
 """The handed secret that opens the storage: `USER:PASSWORD`, or an SSH private key for SFTP."""
@@ -29,6 +31,29 @@ class BackupSettings(Struct, frozen=True):
     exclude: tuple[str, ...] = ()
     append_only: bool = False
     max_pause: str = "30s"
+    schedules: Mapping[str, str] = field(default_factory=dict)
+    """Exceptions to `schedule`, by module or assignment ID."""
+    bandwidth: str = ""
+    verify_budget: str = "5GB"
+    s3_region: str = ""
+    s3_lookup: str = ""
+
+    @property
+    def bytes_per_second(self) -> int:
+        """Return a node's bandwidth limit, or 0 for none."""
+        return _to_bytes(self.bandwidth) if self.bandwidth else 0
+
+    @property
+    def verify_bytes(self) -> int:
+        return _to_bytes(self.verify_budget)
+
+
+def _to_bytes(amount: str) -> int:
+    """Convert a validated size or rate, such as `5GB`, `1.5 GiB` or `20Mbit/s`."""
+    number, prefix, unit = re.split("([kKMGT])", amount)
+    base = 1024 if unit.startswith("i") else 1000
+    value = float(number) * base ** ("KMGT".index(prefix.upper()) + 1)
+    return int(value if "B" in unit else value / 8)
 
 
 class DumpSpec(Struct, frozen=True, kw_only=True):
@@ -58,6 +83,8 @@ class BackupSet(Struct, frozen=True, kw_only=True):
     """The IDs of the secrets that the data depends on."""
     scheduled: bool = True
     """False for an SQL or S3 server, whose databases or buckets are saved with their applications."""
+    schedule: str = ""
+    """The application's own schedule, if it has one."""
 
 
 class BackupSpec(Struct, frozen=True, kw_only=True):
@@ -71,6 +98,11 @@ class BackupSpec(Struct, frozen=True, kw_only=True):
     """The databases on this node that need a dump login."""
     uncovered: Mapping[str, str] = field(default_factory=dict)
     """Why data is in no backup, by requirement ID."""
+
+    def for_set(self, name: str) -> BackupSpec:
+        """Return this declaration with the schedule that applies to the set `name`."""
+        own = self.sets[name].schedule if name in self.sets else ""
+        return replace(self, settings=replace(self.settings, schedule=own)) if own else self
 
     @property
     def secrets(self) -> set[str]:

@@ -30,7 +30,16 @@ class KeyScope(Enum):
 
 
 KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
-    KeyScope.MESH: {"backup": V0_3, "rollout.then": V0_3, "behind-proxy": V0_4},
+    KeyScope.MESH: {
+        "backup": V0_3,
+        "backup.schedules": V0_4,
+        "backup.bandwidth": V0_4,
+        "backup.verify-budget": V0_4,
+        "backup.s3-region": V0_4,
+        "backup.s3-lookup": V0_4,
+        "rollout.then": V0_3,
+        "behind-proxy": V0_4,
+    },
     KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4},
     KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3, "stopped": V0_4},
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gitmesh.core.definition.provides import edge_api_locations
-from gitmesh.core.model.format_keys import KeyGate, KeyScope
+from gitmesh.core.model.codec import encode
+from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.mesh import Module, ProviderKind
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -19,6 +20,10 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.backup:
         at = At("mesh.yaml", ("backup",))
         yield from gate.check(KeyScope.MESH, "backup", "mesh.yaml", "the mesh uses `backup`", at)
+        for name in encode(mesh.backup):
+            if (key := f"backup.{name}") in KEY_RELEASES[KeyScope.MESH]:
+                use = f"the mesh uses `{key}`"
+                yield from gate.check(KeyScope.MESH, key, "mesh.yaml", use, at.child(name))
     if mesh.rollout and mesh.rollout.labels[1:]:
         at = At("mesh.yaml", ("rollout", "then"))
         yield from gate.check(KeyScope.MESH, "rollout.then", "mesh.yaml", "the mesh uses `rollout.then`", at)

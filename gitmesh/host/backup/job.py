@@ -48,7 +48,7 @@ class BackupJob(ABC):
     ) -> None:
         assert bundle.declaration.backup is not None
         self.root, self.bundle, self.name, self.identity = root, bundle, name, identity
-        self.spec, self.in_containers = bundle.declaration.backup, has_systemd(root.path)
+        self.spec, self.in_containers = bundle.declaration.backup.for_set(name), has_systemd(root.path)
         self.state = load_state(root, identity)
         values = {each: bundle.values.secrets.get(each) for each in (self.spec.credential, *secrets)}
         self.has_secrets = all(values.values())
