@@ -1,0 +1,39 @@
+"""The index of a bucket that is saved as a folder of ZIP archives, called segments.
+
+A segment never changes, so it may hold objects that were since deleted or replaced. The index names the
+current objects, one on each line, grouped by segment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from gitmesh.host.data.drivers.base import TransferError
+
+INDEX = "index.jsonl"
+
+
+class IndexedObject(Struct, frozen=True):
+    """An object of `size` bytes, which is the entry `name` of its segment."""
+
+    segment: int
+    name: str
+    size: int
+
+
+def segment_name(segment: int) -> str:
+    return f"{segment}.zip"
+
+
+def read_index(file: Path) -> Iterator[IndexedObject]:
+    """Yield the objects of an index. Raises `TransferError`."""
+    try:
+        with file.open("rb") as lines:
+            for line in lines:
+                yield msgspec.json.decode(line, type=IndexedObject)
+    except (FileNotFoundError, msgspec.DecodeError):
+        raise TransferError("the bucket's index is missing or damaged") from None
