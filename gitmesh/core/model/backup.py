@@ -11,6 +11,8 @@ from msgspec.structs import replace
 CREDENTIAL = "backup-storage"
 """The handed secret that opens the storage: `USER:PASSWORD`, or an SSH private key for SFTP."""
 DAY = 86400
+WHOLE = "."
+"""The path that stands for all of a directory or bucket."""
 
 
 class Retention(Struct, frozen=True):
@@ -83,6 +85,8 @@ class BackupSet(Struct, frozen=True, kw_only=True):
     """The IDs of the secrets that the data depends on."""
     scheduled: bool = True
     """False for an SQL or S3 server, whose databases or buckets are saved with their applications."""
+    live: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The paths in directories and buckets that are safe to copy while the application runs."""
     schedule: str = ""
     """The application's own schedule, if it has one."""
 
@@ -132,11 +136,19 @@ class SavedBucket(Struct, frozen=True):
     objects: int
 
 
+class PartSize(Struct, frozen=True, order=True):
+    """The restored bytes of the requirement `name`, and its number of regular files or objects."""
+
+    name: str
+    size: int
+    files: int = 0
+
+
 class Manifest(Struct, frozen=True, kw_only=True):
     """`manifest.json` of a restore point. Mappings are keyed by requirement, and `images` by container.
 
-    `directories` are paths in the snapshot `files`, which holds `file_count` regular files. Each of `keys` is
-    the file `keys/NAME` next to the manifest.
+    `directories` are paths in the snapshots that `sources` names, with `file_count` regular files in all.
+    Each of `keys` is the file `keys/NAME` next to the manifest. Format 0.4.0 added the fields after `was`.
     """
 
     assignment: str
@@ -150,13 +162,27 @@ class Manifest(Struct, frozen=True, kw_only=True):
     keys: tuple[str, ...] = ()
     was: Mapping[str, str] = field(default_factory=dict)
     """The original names of renamed directory requirements."""
+    snapshots: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The snapshots of each directory that is not only in `files`."""
+    parts: tuple[PartSize, ...] = ()
+    fallback: bool = False
+
+    def sources(self, name: str, point: str) -> list[tuple[str, str]]:
+        """Return the (snapshot, path) pairs of a requirement. `point` is the snapshot with this manifest.
+
+        A directory is the union of its pairs, which have the same path and no file in common.
+        """
+        if name in self.directories:
+            return [(each, self.directories[name]) for each in self.snapshots.get(name, (self.files,))]
+        return [(point, self.databases[name].path if name in self.databases else self.buckets[name].path)]
 
 
 class Point(Struct, frozen=True, order=True, kw_only=True):
     """A restore point. Points sort by generation first, so a former node cannot add the newest one.
 
     `id` is the snapshot with the manifest, and `files` the one with the directories. `size` is the restored
-    size in bytes. `reason` is `schedule`, `manual` or `upgrade`.
+    size in bytes. `reason` is `schedule`, `manual`, `upgrade` or `restore`. Format 0.4.0 added the fields
+    after `commit`.
     """
 
     generation: int
@@ -166,6 +192,11 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
     size: int = 0
     reason: str = "schedule"
     commit: str = ""
+    needs: tuple[str, ...] = ()
+    """The point's snapshots besides `id` and `files`. Reports omit them."""
+    parts: tuple[PartSize, ...] = ()
+    fallback: bool = False
+    """Whether data that needs a pause was saved without one, so that it may be inconsistent."""
 
 
 class BackupStatus(Struct, frozen=True, kw_only=True):

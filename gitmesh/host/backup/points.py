@@ -11,15 +11,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.core.model.backup import DAY, Manifest, Point, Retention
+from gitmesh.core.model.backup import DAY, Manifest, PartSize, Point, Retention
 from gitmesh.core.model.codec import DecodeError, decode_document
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.trust.secret import Secret
 
 MANIFEST = "manifest.json"
+PART_TAG = "part"
+"""The tag of the snapshots that `Point.needs` names."""
 
 
 class FetchedPoint(Struct, frozen=True, kw_only=True):
@@ -44,7 +47,12 @@ def repository_of(storage: BackupStorage, identity: str, generation: int, passwo
 def point_tags(point: Point) -> list[str]:
     """Return the restic options that describe `point`, so that a listing needs no manifests."""
     names = ("time", "files", "size", "reason", "commit")
-    return ["--tag=point", *(f"--tag={name}={getattr(point, name)}" for name in names)]
+    tags = ["point", *(f"{name}={getattr(point, name)}" for name in names)]
+    tags += (f"needs={each}" for each in point.needs)
+    tags += (f"parts={each.name}:{each.size}:{each.files}" for each in point.parts)
+    if point.fallback:
+        tags.append("fallback=true")
+    return [f"--tag={each}" for each in tags]
 
 
 def list_points(repository: Repository, generation: int) -> list[Point]:
@@ -64,12 +72,27 @@ def _snapshots(repository: Repository) -> list[Json]:
 def _complete_points(snapshots: Sequence[Json], generation: int) -> list[Point]:
     present, points = {"", *(each["short_id"] for each in snapshots)}, []
     for each in snapshots:
-        tags = dict(tag.partition("=")[::2] for tag in each.get("tags") or ())
-        if "point" in tags and tags.get("files") in present:
-            with suppress(ValidationError):
-                fields = {**tags, "id": each["short_id"], "generation": generation}
-                points.append(convert(fields, Point, strict=False))
+        if "point" in (each.get("tags") or ()):
+            with suppress(ValidationError, ValueError):
+                point = _parse_point(each, generation)
+                if present.issuperset((point.files, *point.needs)):
+                    points.append(point)
     return sorted(points)
+
+
+def _parse_point(snapshot: Json, generation: int) -> Point:
+    fields = dict(tag.partition("=")[::2] for tag in snapshot["tags"])
+    fields.update(id=snapshot["short_id"], generation=generation, needs=_tagged(snapshot, "needs"), parts=())
+    parts = []
+    for each in _tagged(snapshot, "parts"):
+        name, size, files = each.split(":")
+        parts.append(PartSize(name, int(size), int(files)))
+    return replace(convert(fields, Point, strict=False), parts=tuple(parts))
+
+
+def _tagged(snapshot: Json, name: str) -> list[str]:
+    """Return the values of a snapshot's tags `name=VALUE`."""
+    return [tag.partition("=")[2] for tag in snapshot.get("tags") or () if tag.startswith(f"{name}=")]
 
 
 def retained_points(points: Iterable[Point], keep: Retention) -> set[Point]:
@@ -93,13 +116,22 @@ def retained_points(points: Iterable[Point], keep: Retention) -> set[Point]:
 
 
 def expire_points(repository: Repository, generation: int, expired: Collection[Point]) -> None:
-    """Delete the `expired` points, and the file snapshots that belong to no remaining point."""
-    snapshots = _snapshots(repository)
-    points = _complete_points(snapshots, generation)
-    gone = {each.id for each in points if each in expired}
-    used = {tag for each in snapshots if each["short_id"] not in gone for tag in each.get("tags") or ()}
-    files = (each["short_id"] for each in snapshots if each.get("tags") == ["files"])
-    repository.forget(gone.union(each for each in files if f"files={each}" not in used))
+    """Delete the `expired` points, and the snapshots of data that no remaining point needs.
+
+    Snapshots after the newest point stay, because the next attempt continues from them.
+    """
+    snapshots = sorted(_snapshots(repository), key=lambda each: datetime.fromisoformat(each["time"]))
+    gone = {each.id for each in _complete_points(snapshots, generation) if each in expired}
+    while snapshots and "point" not in (snapshots[-1].get("tags") or ()):
+        snapshots.pop()
+    data, used = set(), set[str]()
+    for each in snapshots:
+        tags = each.get("tags") or ()
+        if tags == ["files"] or PART_TAG in tags:
+            data.add(each["short_id"])
+        elif each["short_id"] not in gone:
+            used.update(_tagged(each, "files"), _tagged(each, "needs"))
+    repository.forget(gone | (data - used))
 
 
 def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoint:
@@ -114,8 +146,9 @@ def fetch_point(repository: Repository, point: str, folder: Path) -> FetchedPoin
         file = restored_path(folder / "point", f"keys/{name}")
         keys[name] = Secret(file.read_bytes())
         fsops.remove(file)
-    if manifest.files:
-        repository.restore(manifest.files, folder / "files")
+    if manifest.directories:
+        for snapshot in {each for name in manifest.directories for each, _ in manifest.sources(name, point)}:
+            repository.restore(snapshot, folder / "files")
         found = sum(each.is_file(follow_symlinks=False) for each in walk([folder / "files"]))
         if found != manifest.file_count:
             raise BackupError(f"{found} of {manifest.file_count} files were restored", BackupCause.CORRUPT)
