@@ -8,15 +8,16 @@ from __future__ import annotations
 import json
 import time
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from enum import StrEnum
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from msgspec import Struct, field
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.backup import DAY, BackupStatus
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.schedule import seconds
+from gitmesh.core.model.schedule import seconds, zone_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import BACKUP_CACHE, BACKUPS
 from gitmesh.host.node.programs import ContainerError, run
@@ -58,6 +59,8 @@ class SetState(Struct, kw_only=True):
     pruned: bool = True
     status: BackupStatus = BackupStatus()
     verified_point: str = ""
+    verify_cursor: int = 0
+    """Where the next partial verification continues reading the repository."""
     failures: dict[str, TaskFailure] = field(default_factory=dict)
     running: str = ""
     """The task in progress, or the task that was killed if no worker is running."""
@@ -101,8 +104,20 @@ def next_backup(schedule: str, after: int) -> int:
     """Return the schedule's first time after `after`, or a day later if systemd cannot compute one."""
     if schedule.startswith("every "):
         return after + seconds(schedule.removeprefix("every "))
-    with suppress(ContainerError, ValueError):
-        shown = run("env", "TZ=UTC", "systemd-analyze", "calendar", f"--base-time=@{after}", schedule).stdout
+    with suppress(ContainerError, ValueError, ZoneInfoNotFoundError):
+        # systemd skips times that summer time leaves out, so give it the local clock as if it were UTC.
+        zone = zone_of(schedule)
+        local = datetime.fromtimestamp(after, ZoneInfo(zone or "UTC"))
+        base = f"--base-time=@{local.replace(tzinfo=UTC).timestamp():.0f}"
+        calendar = schedule.removesuffix(f" {zone}")
+        shown = run("env", "TZ=UTC", "systemd-analyze", "calendar", base, calendar).stdout
         _, day, clock, *_ = shown.partition("Next elapse:")[2].split()
-        return int(datetime.fromisoformat(f"{day}T{clock}Z").timestamp())
+        due = datetime.fromisoformat(f"{day}T{clock}").replace(tzinfo=local.tzinfo, fold=local.fold)
+        return int(due.timestamp())
     return after + DAY
+
+
+def is_backup_overdue(schedule: str, due: int, now: int) -> bool:
+    """Return whether a backup is 12 hours late, or two hours late while the following one is due too."""
+    hours_late = (now - due) / 3600
+    return hours_late > 12 or (hours_late > 2 and now > next_backup(schedule, due))

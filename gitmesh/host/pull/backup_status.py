@@ -15,7 +15,7 @@ from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.logins import reconcile_dump_logins
 from gitmesh.host.backup.points import retained_points
 from gitmesh.host.backup.restic import BackupCause
-from gitmesh.host.backup.state import BackupTask
+from gitmesh.host.backup.state import BackupTask, is_backup_overdue
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.home import BACKUPS
@@ -26,7 +26,6 @@ from gitmesh.host.pull.backup_worker import BackupWorker, backup_jobs, is_worker
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import BackupFindings
 
-_OVERDUE_SECONDS = 12 * 3600
 _PATIENCE = 5
 """The number of attempts, about ten minutes, after which a wait counts as a failure."""
 _RECENT_POINTS = 30
@@ -87,7 +86,7 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
             why = f": {failure.message}"
         else:
             yield Condition(subject, reason, f"{phrase}: {failure.message}")
-    if due and node.now > due + _OVERDUE_SECONDS:
+    if due and is_backup_overdue(job.spec.settings.schedule, due, node.now):
         yield Condition(subject, Reason.BACKUP_OVERDUE, f"has missed the backup of {format_utc(due)}{why}")
 
 
