@@ -21,6 +21,7 @@ from gitmesh.core.model.declaration import qualify_image
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError, SignInError
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import NeedsTlsError, PostgresSession
+from gitmesh.host.backup.mariadb_omissions import invalid_views, rounded_columns
 from gitmesh.host.backup.restic import LONG_SECONDS, MEMORY, BackupCause, BackupError
 from gitmesh.host.node.programs import podman
 from gitmesh.trust.secret import Secret
@@ -43,16 +44,18 @@ class DatabaseFacts(Struct, frozen=True):
     tables: int
     preload: str = ""
     transactional: bool = True
+    skipped_views: tuple[str, ...] = ()
 
 
 def inspect_source(spec: DumpSpec, password: Secret) -> DatabaseFacts:
     """Sign in with the dump login and describe the database. Raises `BackupError`."""
     login = (spec.address, spec.port, dump_login(spec.name), password, spec.name)
-    try:
+    with _source_errors(spec):
         if spec.engine == "mariadb":
             with MariadbSession(*login, limit=30) as mariadb:
                 engines = [row[0] for row in mariadb.run(_MARIADB_ENGINES)]
-            return DatabaseFacts(len(engines), transactional=set(engines) <= {"InnoDB"})
+                views = tuple(invalid_views(mariadb))
+            return DatabaseFacts(len(engines), transactional=set(engines) <= {"InnoDB"}, skipped_views=views)
         try:
             session = PostgresSession(*login, tls="disable", limit=30)
         except NeedsTlsError:
@@ -60,6 +63,23 @@ def inspect_source(spec: DumpSpec, password: Secret) -> DatabaseFacts:
         with session:
             ((tables, preload),) = session.run(_POSTGRES_FACTS)
         return DatabaseFacts(int(str(tables)), str(preload))
+
+
+def find_omissions(spec: DumpSpec, password: Secret) -> dict[str, str]:
+    """Describe what a dump would lose, by view or column. Raises `BackupError`."""
+    if spec.engine != "mariadb":
+        return {}
+    login = (spec.address, spec.port, dump_login(spec.name), password, spec.name)
+    with _source_errors(spec), MariadbSession(*login, limit=30) as session:
+        views = dict.fromkeys(invalid_views(session), "an invalid view; repair or drop it")
+        rounded = rounded_columns(session, spec.name)
+        return views | dict.fromkeys(rounded, "a FLOAT's digits after the sixth; change the column to DOUBLE")
+
+
+@contextmanager
+def _source_errors(spec: DumpSpec) -> Iterator[None]:
+    try:
+        yield
     except (RejectedError, BackendDownError, BackendTimeoutError) as error:
         # The provider creates the login at its next pull.
         cause = BackupCause.PENDING if isinstance(error, SignInError) else BackupCause.DUMP
@@ -153,4 +173,5 @@ def _client_command(spec: DumpSpec, facts: DatabaseFacts) -> list[str]:
         return ["pg_dump", *server, f"--username={login}", *options, spec.name]
     # A transaction replaces the table locks, which block writers until the dump ends.
     options = shlex.split(WHOLE_MARIADB) + ["--single-transaction"] * facts.transactional
+    options += (f"--ignore-table={spec.name}.{view}" for view in facts.skipped_views)
     return ["mariadb-dump", *server, f"--user={login}", *options, "--databases", spec.name]
