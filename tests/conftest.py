@@ -22,7 +22,7 @@ from gitmesh.vault.generate import generate_secret
 from tests import canary
 from tests.host.settled_mesh import copy_of, servers_down, settled_mesh
 from tests.in_process_git import in_process_git
-from tests.real import EXAMPLE_MESH
+from tests.real import EXAMPLE_MESH, require
 from tests.world import World
 
 pytest_plugins = ["tests.tiers"]
@@ -240,3 +240,15 @@ def settled(_settled_snapshot: World) -> Iterator[World]:
 def world(settled: World, tmp_path: Path) -> World:
     """A copy of the `settled` mesh for one test."""
     return copy_of(settled, tmp_path / "world")
+
+
+@pytest.fixture(params=["debian", "conda"])
+def each_restic(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Run a test with Debian's restic (0.14 in Debian 12) and with restic 0.18."""
+    program = Path("/usr/bin/restic") if request.param == "debian" else Path(sys.prefix, "forge/bin/restic")
+    require(program.exists(), f"{program} is missing")
+    folder = tmp_path_factory.mktemp("restic")
+    (folder / "restic").symlink_to(program)
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)

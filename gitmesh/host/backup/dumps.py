@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import shutil
@@ -9,7 +10,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
@@ -22,11 +23,13 @@ from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, Re
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import NeedsTlsError, PostgresSession
 from gitmesh.host.backup.mariadb_omissions import invalid_views, rounded_columns
-from gitmesh.host.backup.restic import LONG_SECONDS, MEMORY, BackupCause, BackupError
+from gitmesh.host.backup.restic import MEMORY, BackupCause, BackupError
 from gitmesh.host.node.programs import podman
 from gitmesh.trust.secret import Secret
 
 _LABEL = "gitmesh.backup"
+_STALL_SECONDS = 3600
+"""How long a client may write nothing, as when it waits for a migration's lock."""
 _SCRIPT = 'read -r p; trap "" XFSZ; ulimit -f "$1"; shift; PGPASSWORD=$p MYSQL_PWD=$p exec "$@" >"$0"'
 """Reads the password from standard input, because podman stores a container's environment on disk."""
 _SNAPSHOT_TAKEN = {"postgres": b"--", "mariadb": b"-- Table structure"}
@@ -95,15 +98,18 @@ def spare_bytes(folder: Path) -> int:
 def helper_container(image: str, folder: Path, *options: str) -> list[str]:
     """Return the command that runs `sh` in an unprivileged container with `folder` mounted."""
     return [
-        *("podman", "run", f"--label={_LABEL}", "--pull=never", "--no-healthcheck", "--image-volume=ignore"),
+        *("podman", "run", f"--label={_LABEL}={folder}"),
+        *("--pull=never", "--no-healthcheck", "--image-volume=ignore"),
         *("--cap-drop=all", "--security-opt=label=disable", f"--volume={folder}:{folder}", *options),
         *("--entrypoint=sh", qualify_image(image)),
     ]
 
 
-def remove_helper_containers() -> None:
-    if found := podman("ps", "--all", "--quiet", f"--filter=label={_LABEL}").split():
-        podman("rm", "--force", "--ignore", "--time=0", *found)
+def remove_helper_containers(scratch: Path) -> None:
+    """Remove the helper containers whose folder is in `scratch`."""
+    for each in json.loads(podman("ps", "--all", "--format=json", f"--filter=label={_LABEL}")):
+        if Path(each["Labels"][_LABEL] or scratch).is_relative_to(scratch):  # 0.3.0 left the label empty
+            podman("rm", "--force", "--ignore", "--time=0", each["Id"])
 
 
 class RunningDump(Struct, frozen=True):
@@ -124,19 +130,31 @@ class RunningDump(Struct, frozen=True):
 
     def finish(self) -> None:
         """Wait for the client, and check that the dump is complete."""
-        try:
-            code = self.process.wait(LONG_SECONDS)
-        except subprocess.TimeoutExpired:
-            raise BackupError(f"the dump of {self.spec.name} timed out", BackupCause.DUMP) from None
-        size = self.file.stat().st_size if self.file.exists() else 0
+        code, size = self._await_exit(), self._size()
         if code == 0 and _TRAILERS[self.spec.engine] in self._read(max(0, size - 512)):
             return
-        if size + 512 > self.room:
+        if code is None or size + 512 > self.room:
             message = f"the node's disk has no room for the dump of {self.spec.name} in {self.file.parent}"
             raise BackupError(message, BackupCause.DISK_FULL)
         output = " ".join(os.pread(self.errors.fileno(), 400, 0).decode(errors="replace").split())
         why = output or f"the client exited with {code}"
         raise BackupError(f"the dump of {self.spec.name} is incomplete: {why}", BackupCause.DUMP)
+
+    def _await_exit(self) -> int | None:
+        """Return the client's exit code, or None if other writers have used up the spare disk space."""
+        size, grew = self._size(), time.monotonic()
+        while time.monotonic() - grew < _STALL_SECONDS:
+            with suppress(subprocess.TimeoutExpired):
+                return self.process.wait(1)
+            if not spare_bytes(self.file.parent):
+                return None
+            if self._size() > size:
+                size, grew = self._size(), time.monotonic()
+        message = f"the dump of {self.spec.name} made no progress for {_STALL_SECONDS} seconds"
+        raise BackupError(message, BackupCause.DUMP)
+
+    def _size(self) -> int:
+        return self.file.stat().st_size if self.file.exists() else 0
 
     def _read(self, offset: int) -> bytes:
         if not self.file.exists():

@@ -14,14 +14,14 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.backup.dumps import remove_helper_containers
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
 from gitmesh.host.backup.state import (
-    KEY_SPOOL,
-    SCRATCH,
     VERIFY_SECONDS,
     BackupTask,
     SetState,
     TaskFailure,
+    key_spool_of,
     load_state,
     save_state,
+    scratch_of,
 )
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import without_secrets
@@ -49,6 +49,7 @@ class BackupJob(ABC):
         assert bundle.declaration.backup is not None
         self.root, self.bundle, self.name, self.identity = root, bundle, name, identity
         self.spec, self.in_containers = bundle.declaration.backup.for_set(name), has_systemd(root.path)
+        self.scratch, self.key_spool = scratch_of(identity), key_spool_of(identity)
         self.state = load_state(root, identity)
         values = {each: bundle.values.secrets.get(each) for each in (self.spec.credential, *secrets)}
         self.has_secrets = all(values.values())
@@ -70,7 +71,7 @@ class BackupJob(ABC):
 
     @abstractmethod
     def perform(self, task: BackupTask, now: int, *, manual: bool) -> None:
-        """Do the work of `task` and update `state.status`. `SCRATCH` is empty, private and cleaned up."""
+        """Do the work of `task` and update `state.status`. `scratch` is empty, private and cleaned up."""
 
     def due_times(self) -> dict[BackupTask, int]:
         """Return the start time of each pending task."""
@@ -137,16 +138,16 @@ class BackupJob(ABC):
     def _empty_scratch(self) -> Iterator[None]:
         self._clean_up()
         self.root.make_directory(BACKUP_CACHE, 0o700)
-        self.root.make_directory(SCRATCH, 0o700)
+        self.root.make_directory(self.scratch, 0o700)
         try:
             yield
         finally:
             self._clean_up()
 
     def _clean_up(self) -> None:
-        if self.in_containers and self.root.entries(SCRATCH):
-            remove_helper_containers()
-        for each in (KEY_SPOOL, SCRATCH):
+        if self.in_containers and self.root.entries(self.scratch):
+            remove_helper_containers(self.root.path.absolute() / self.scratch)
+        for each in (self.key_spool, self.scratch):
             self.root.remove_tree(each)
 
 
@@ -156,7 +157,16 @@ def node_storage(root: RootDir, spec: BackupSpec, credential: Secret) -> BackupS
     if not may_reach(storage_host(url)):
         raise BackupError("a node in a directory (--root) uses only storage on this machine")
     cache = root.path.absolute() / BACKUP_CACHE / "restic"
-    return BackupStorage(url, credential, spec.settings.host_key, cache)
+    return BackupStorage(
+        url,
+        credential,
+        spec.settings.host_key,
+        cache,
+        s3_region=spec.settings.s3_region,
+        s3_lookup=spec.settings.s3_lookup,
+        bytes_per_second=spec.settings.bytes_per_second,
+        append_only=spec.settings.append_only,
+    )
 
 
 def _cause_of(error: Exception) -> BackupCause:

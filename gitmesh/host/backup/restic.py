@@ -3,37 +3,40 @@
 from __future__ import annotations
 
 import fcntl
+import functools
+import io
 import json
 import os
 import re
-import signal
+import shutil
 import subprocess
 import tempfile
 import time
-from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from enum import StrEnum
 from pathlib import Path
-from typing import IO
+from typing import IO, TypeVar
 from urllib.parse import quote, urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.model.mesh import Json
+from gitmesh.host.backup.restic_process import NO_BUCKET, AbandonedError, ResticOutput, tail_of
 from gitmesh.trust.secret import Secret
 
 MEMORY = next(filter(os.path.isdir, ["/dev/shm"]), None)  # noqa: S108 - only passed to tempfile
 """The directory for temporary files that are secret or must be writable on a full disk."""
-LONG_SECONDS = 24 * 3600
-"""The time limit for commands that transfer data."""
+LONG_SECONDS = 365 * 24 * 3600
+"""In effect no time limit: commands that transfer data are abandoned only for lack of progress."""
 SHORT_SECONDS = 60
 """The time limit for other commands. restic 0.17 and later would retry for 15 minutes."""
-MAX_RETRIES = 8
-"""How often restic may retry one request before the command is abandoned."""
+_T = TypeVar("_T")
 _INCOMPLETE_SNAPSHOT = 3
-_NO_BUCKET = "The specified bucket does not exist"
-"""A permanent error that restic 0.18 retries."""
+
+ProgressCallback = Callable[[int, int], None]
+"""Receives the bytes done and their total, which is 0 if unknown. An exception stops the transfer."""
 
 
 class BackupCause(StrEnum):
@@ -62,7 +65,7 @@ _PATTERNS = {
     BackupCause.DISK_FULL: r"no space left",
     BackupCause.DENIED: r"\(40[13]\)|access ?denied|access key|signature|permission denied|host key verif",
     BackupCause.UNREACHABLE: r"dial tcp|connect to host|resolve hostname|connection (re|lost)|x509:",
-    BackupCause.MISSING: rf"unable to open config file.*(does not exist|no such file)|{_NO_BUCKET}",
+    BackupCause.MISSING: rf"unable to open config file.*(does not exist|no such file)|{NO_BUCKET}",
     BackupCause.CORRUPT: r"verification fail|invalid data|contains errors|not (match|exist|found in)",
 }
 """restic's messages, most specific first. Version 0.14 exits with 1 for all of them."""
@@ -92,6 +95,12 @@ class BackupStorage(Struct, frozen=True):
     credential: Secret
     host_key: str = ""
     cache: Path | None = None
+    s3_region: str = ""
+    s3_lookup: str = ""
+    bytes_per_second: int = 0
+    """The limit in each direction, or 0. Commands with the same `cache` share it."""
+    append_only: bool = False
+    progress: ProgressCallback = lambda _done, _total: None
 
 
 class Saved(Struct, frozen=True):
@@ -100,6 +109,7 @@ class Saved(Struct, frozen=True):
     id: str = ""
     files: int = 0
     size: int = 0
+    unmodified: int = 0
 
 
 class Repository(Struct, frozen=True):
@@ -124,24 +134,43 @@ class Repository(Struct, frozen=True):
         if not self.exists():
             self.run("init", limit=SHORT_SECONDS)
 
-    def backup(self, *arguments: str, cwd: Path | None = None, limit: float = LONG_SECONDS) -> Saved:
-        """Save a snapshot. The fixed host name lets restic find its parent after a node is renamed."""
-        output = self.run("backup", "--json", "--host=gitmesh", *arguments, cwd=cwd, limit=limit)
-        summary = json.loads(output.splitlines()[-1])
-        files = sum(summary[f"files_{each}"] for each in ("new", "changed", "unmodified"))
-        return Saved(summary["snapshot_id"][:8], files, summary["total_bytes_processed"])
+    def with_progress(self, progress: ProgressCallback) -> Repository:
+        return replace(self, storage=replace(self.storage, progress=progress))
+
+    def backup(
+        self,
+        *arguments: str,
+        cwd: Path | None = None,
+        limit: float = LONG_SECONDS,
+        allow_vanished: bool = False,
+    ) -> Saved:
+        """Save a snapshot. With `allow_vanished`, files may be deleted while restic reads their directory."""
+
+        def upload() -> Saved:
+            # The fixed host name lets restic find the parent snapshot after a node is renamed.
+            command = ("backup", "--json", "--host=gitmesh", *arguments)
+            with self._start(command, cwd=cwd, limit=limit, allow_vanished=allow_vanished) as output:
+                return _follow_backup(output, self.storage.progress)
+
+        with self._resuming() if limit == LONG_SECONDS else nullcontext():
+            return self._past_stale_locks(upload)
 
     def snapshots(self) -> list[Json]:
         """Return the output of `restic snapshots --json`."""
-        return json.loads(self.run("snapshots", "--json", "--no-lock", limit=5 * SHORT_SECONDS)) or []
+        return json.loads(self.run("snapshots", "--json", "--no-lock")) or []
 
-    def restore(self, snapshot: str, target: Path, *options: str) -> None:
-        """Restore into the new directory `target`, bypassing the cache, which would hide damaged storage."""
-        self.run("restore", "--no-lock", "--no-cache", f"--target={target}", *options, "--", snapshot)
+    def restore(self, snapshot: str, target: Path, *options: str, cache: Path | None = None) -> None:
+        """Restore into `target`. An empty `cache` exposes damage that the storage's own cache would hide."""
+        sparse = ["--sparse"] if restic_version() >= (0, 15) else []
+        with ExitStack() as stack:
+            # Without any cache, restic makes two requests for each directory.
+            cache = cache or self.storage.cache or Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            options = (f"--cache-dir={cache}", "--no-cache=false", *sparse, *options)
+            self.run("restore", "--no-lock", f"--target={target}", *options, "--", snapshot)
 
     def dump(self, snapshot: str, path: str) -> bytes:
         """Return one small file of a snapshot."""
-        return self.run("dump", "--no-lock", "--", snapshot, path, limit=5 * SHORT_SECONDS)
+        return self.run("dump", "--no-lock", "--", snapshot, path)
 
     def forget(self, snapshots: Iterable[str]) -> None:
         """Delete snapshots and the data that only they use."""
@@ -149,43 +178,115 @@ class Repository(Struct, frozen=True):
             self.run("forget", "--prune", "--", *ids)
 
     def run(self, *arguments: str, cwd: Path | None = None, limit: float = LONG_SECONDS) -> bytes:
-        """Run a restic command and return its output. Locks of dead processes are removed."""
+        """Run a restic command and return its output."""
+
+        def read() -> bytes:
+            with self._start(arguments, cwd=cwd, limit=limit) as output:
+                return output.read()
+
+        return self._past_stale_locks(read)
+
+    def stream(self, *arguments: str) -> AbstractContextManager[IO[bytes]]:
+        """Open the output of a command that takes no lock. A failure is raised at the end of the output."""
+        # It cannot take turns, because its reader may run another command meanwhile.
+        return self._start(arguments, takes_turns=False)
+
+    def _past_stale_locks(self, command: Callable[[], _T]) -> _T:
+        """Call `command`, and again after removing the locks of dead processes if it finds a lock."""
         try:
-            return self._run_once(arguments, cwd, limit)
+            return command()
         except BackupError as error:
             if error.cause is not BackupCause.LOCKED:
                 raise
-        self._run_once(("unlock",), None, SHORT_SECONDS)
-        return self._run_once(arguments, cwd, limit)
+        with self._start(("unlock",), limit=SHORT_SECONDS) as output:
+            output.read()
+        return command()
 
-    def _run_once(self, arguments: tuple[str, ...], cwd: Path | None, limit: float) -> bytes:
-        cache = self.storage.cache
-        caching = ["--no-cache"] if cache is None else [f"--cache-dir={cache}", "--cleanup-cache"]
+    @contextmanager
+    def _resuming(self) -> Iterator[None]:
+        """Index the data of an interrupted upload, because restic itself does so only every ten minutes."""
+        if self.storage.cache is None or self.storage.append_only:
+            yield
+            return
+        unfinished = self.storage.cache / f"{self.name}.unfinished"
+        unfinished.parent.mkdir(0o700, parents=True, exist_ok=True)
+        try:
+            if unfinished.exists():
+                self.run(*(("repair", "index") if restic_version() >= (0, 16) else ("rebuild-index",)))
+        except BackupError as error:  # the upload also works without the index
+            if error.cause in (BackupCause.UNREACHABLE, BackupCause.TIMEOUT):
+                raise
+        unfinished.touch()
+        try:
+            yield
+        except BackupError as error:
+            if error.cause is BackupCause.UNREADABLE:  # restic saved and indexed the other files
+                unfinished.unlink(missing_ok=True)
+            raise
+        unfinished.unlink(missing_ok=True)
+
+    @contextmanager
+    def _start(
+        self,
+        arguments: tuple[str, ...],
+        *,
+        cwd: Path | None = None,
+        limit: float = LONG_SECONDS,
+        allow_vanished: bool = False,
+        takes_turns: bool = True,
+    ) -> Iterator[IO[bytes]]:
+        storage, command, started = self.storage, arguments[0], time.time()
+        is_backup = command == "backup"
         inherited = {
             key: each for key, each in os.environ.items() if not key.startswith(("RESTIC_", "AWS_", "MINIO_"))
         }
-        with (
-            tempfile.NamedTemporaryFile(dir=MEMORY) as errors,
-            self._connection(errors.name) as (options, environment),
-        ):
+
+        def report_written(written: int) -> None:
+            if command == "restore":
+                storage.progress(written, 0)
+
+        def check_exit(code: int) -> None:
+            if is_backup and code == _INCOMPLETE_SNAPSHOT:
+                problem = _first_read_error(errors, started) if allow_vanished else tail_of(errors)
+                if problem is not None:
+                    raise BackupError(f"a file cannot be read: {problem[:300]}", BackupCause.UNREADABLE)
+            elif code:
+                raise self._explain(tail_of(errors), f"restic {command} failed", BackupCause.OTHER)
+
+        with ExitStack() as stack:
+            errors = stack.enter_context(tempfile.NamedTemporaryFile(dir=MEMORY))
             fcntl.fcntl(errors, fcntl.F_SETFL, os.O_APPEND)  # ssh writes to this file too
+            options, environment = stack.enter_context(self._connection(errors.name))
+            if is_backup:
+                environment["RESTIC_PROGRESS_FPS"] = "1"
+            turns = None
+            if takes_turns and limit == LONG_SECONDS and storage.bytes_per_second and storage.cache:
+                storage.cache.mkdir(0o700, parents=True, exist_ok=True)
+                lock = storage.cache / ("upload.lock" if is_backup else "download.lock")
+                turns = stack.enter_context(lock.open("ab"))
+            process = subprocess.Popen(
+                [_program(), "--quiet", *_storage_options(storage), *options, *arguments],
+                env={**inherited, **environment},
+                cwd=cwd,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=errors,
+            )
+            output = ResticOutput(
+                stack.enter_context(process),
+                errors,
+                limit=limit,
+                is_status=is_backup,
+                turns=turns,
+                on_second=report_written,
+                on_exit=check_exit,
+            )
             try:
-                process = subprocess.Popen(
-                    ["restic", "--quiet", *caching, *options, *arguments],
-                    env={**inherited, **environment},
-                    cwd=cwd,
-                    stdin=subprocess.DEVNULL,
-                    stdout=subprocess.PIPE,
-                    stderr=errors,
-                )
-            except FileNotFoundError:
-                raise BackupError("restic is not installed; run: apt-get install restic") from None
-            output = _finish(process, errors, limit)
-            if output is not None and process.returncode == 0:
-                return output
-            if arguments[0] == "backup" and process.returncode == _INCOMPLETE_SNAPSHOT:
-                raise BackupError(f"a file cannot be read: {_tail(errors)[:300]}", BackupCause.UNREADABLE)
-            raise self._explain(arguments[0], _tail(errors), timed_out=output is None)
+                yield stack.enter_context(io.BufferedReader(output, 1 << 16))
+            except AbandonedError as error:
+                raise self._explain(
+                    tail_of(errors), f"restic {command} {error}", BackupCause.TIMEOUT
+                ) from None
 
     @contextmanager
     def _connection(self, log: str) -> Iterator[tuple[list[str], dict[str, str]]]:
@@ -220,40 +321,82 @@ class Repository(Struct, frozen=True):
                 environment["AWS_SHARED_CREDENTIALS_FILE"] = file_with(profile)
             yield [f"--repository-file={file_with(url)}", *options], environment
 
-    def _explain(self, command: str, output: str, *, timed_out: bool) -> BackupError:
-        """Return the error that restic's `output` describes."""
+    def _explain(self, output: str, summary: str, default: BackupCause) -> BackupError:
+        """Return the error that restic's `output` describes, or else `summary` with the cause `default`."""
         lines = re.sub(r"://[^/\s]*@", "://", output).strip().splitlines()
         for cause, pattern in _PATTERNS.items():
             if line := next((each for each in reversed(lines) if re.search(pattern, each, re.I)), None):
                 return BackupError(f"{_SUMMARIES[cause]}: {line.strip()[:300]}", cause)
         detail = "; ".join(each.strip()[:200] for each in lines[:2]) or "no output"
-        if timed_out:
-            return BackupError(f"restic {command} timed out: {detail}", BackupCause.TIMEOUT)
-        return BackupError(f"restic {command} failed: {detail}")
+        return BackupError(f"{summary}: {detail}", default)
 
 
-def _finish(process: subprocess.Popen[bytes], errors: IO[bytes], limit: float) -> bytes | None:
-    """Return the process's output, or stop it and return None after `limit` seconds or `MAX_RETRIES`."""
-    deadline = time.monotonic() + limit
-    with process:
-        try:
-            while (left := deadline - time.monotonic()) > 0:
-                with suppress(subprocess.TimeoutExpired):
-                    return process.communicate(timeout=min(left, 1))[0]
-                retries = Counter(re.findall(r"^(.*) returned error, retrying", _tail(errors), re.MULTILINE))
-                if max(retries.values(), default=0) >= MAX_RETRIES or _NO_BUCKET in _tail(errors):
-                    break
-            return None
-        finally:
-            process.send_signal(signal.SIGINT)  # lets restic remove its lock
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(2)
-            process.kill()
+def restic_version() -> tuple[int, int]:
+    """Return the major and minor version of the installed restic. Raises `BackupError`."""
+    return _version_of(_program())
 
 
-def _tail(file: IO[bytes]) -> str:
-    start = max(0, os.fstat(file.fileno()).st_size - (1 << 16))
-    return os.pread(file.fileno(), 1 << 16, start).decode(errors="replace")
+@functools.cache
+def _version_of(program: str) -> tuple[int, int]:
+    shown = subprocess.run([program, "version"], capture_output=True, text=True, check=False).stdout
+    found = re.search(r"(\d+)\.(\d+)", shown)
+    return (int(found[1]), int(found[2])) if found else (0, 14)
+
+
+def _program() -> str:
+    if program := shutil.which("restic"):
+        return program
+    raise BackupError("restic is not installed; run: apt-get install restic")
+
+
+def _storage_options(storage: BackupStorage) -> list[str]:
+    options = ["--no-cache"] if storage.cache is None else [f"--cache-dir={storage.cache}", "--cleanup-cache"]
+    if storage.bytes_per_second:
+        kibibytes = max(1, storage.bytes_per_second // 1024)
+        options += [f"--limit-upload={kibibytes}", f"--limit-download={kibibytes}"]
+    if storage.s3_region:
+        options.append(f"--option=s3.region={storage.s3_region}")
+    if storage.s3_lookup:
+        options.append(f"--option=s3.bucket-lookup={storage.s3_lookup}")
+    return options
+
+
+def _messages(lines: Iterable[bytes]) -> Iterator[Json]:
+    """Yield the JSON objects among restic's output lines."""
+    for line in lines:
+        if line.startswith(b"{") and line.endswith(b"}\n"):  # a killed restic may leave half a line
+            yield json.loads(line)
+
+
+def _follow_backup(output: IO[bytes], progress: ProgressCallback) -> Saved:
+    summary = None
+    for message in _messages(output):
+        if message["message_type"] == "status":
+            progress(message.get("bytes_done", 0), message.get("total_bytes", 0))
+        elif message["message_type"] == "summary":
+            summary = message
+    if summary is None:
+        raise BackupError("restic backup ended without a snapshot", BackupCause.INTERRUPTED)
+    files = sum(summary[f"files_{each}"] for each in ("new", "changed", "unmodified"))
+    return Saved(
+        summary["snapshot_id"][:8], files, summary["total_bytes_processed"], summary["files_unmodified"]
+    )
+
+
+def _first_read_error(errors: IO[bytes], started: float) -> str | None:
+    """Describe the first file that a backup could not read for a reason other than its deletion."""
+    errors.seek(0)
+    for message in _messages(errors):
+        if message["message_type"] != "error" or message["during"] == "scan":
+            continue
+        path, reason = message["item"], message["error"].get("message", "")  # restic 0.14 gives no reason
+        if "no such file" in reason:
+            continue
+        with suppress(FileNotFoundError, NotADirectoryError):
+            is_recreated = os.lstat(path).st_ctime >= started
+            if reason or not is_recreated:
+                return str(reason or path)
+    return None
 
 
 def storage_host(url: str) -> str:

@@ -24,7 +24,7 @@ from gitmesh.host.node.programs import ContainerError, run
 
 SCRATCH = f"{BACKUP_CACHE}/scratch"
 RUN = "run/gitmesh/backup"
-"""The in-memory directory that a worker locks, so that a node runs one task at a time."""
+"""The in-memory directory with the workers' locks."""
 KEY_SPOOL = f"{RUN}/point"
 VERIFY_SECONDS = 7 * DAY
 _UPGRADE_POINT_SECONDS = 3600
@@ -66,6 +66,14 @@ class SetState(Struct, kw_only=True):
     """The task in progress, or the task that was killed if no worker is running."""
     upgrade: str = ""
     upgrade_until: int = 0
+
+
+def scratch_of(identity: str) -> str:
+    return f"{SCRATCH}/{identity}"
+
+
+def key_spool_of(identity: str) -> str:
+    return f"{KEY_SPOOL}/{identity}"
 
 
 def load_state(root: RootDir, identity: str) -> SetState:

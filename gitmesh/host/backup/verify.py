@@ -64,7 +64,7 @@ def verify_point(
             why = str(error).partition("\n")[0]
             raise BackupError(f"the dump of {dump.name} does not load: {why}", BackupCause.DUMP) from None
         finally:
-            remove_helper_containers()
+            remove_helper_containers(scratch)
         if tables < dump.tables:
             raise BackupError(f"{dump.name} has only {tables} of {dump.tables} tables", BackupCause.DUMP)
     return True

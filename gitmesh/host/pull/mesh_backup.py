@@ -12,7 +12,7 @@ from gitmesh.host.backup import mesh_repository
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.points import expire_points, list_points, point_tags, retained_points
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
-from gitmesh.host.backup.state import SCRATCH, BackupTask, next_backup
+from gitmesh.host.backup.state import BackupTask, next_backup
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUP_CACHE, BACKUPS
 from gitmesh.host.pull.local_node import LocalNode
@@ -39,7 +39,7 @@ class MeshBackup(BackupJob):
         store = store_location(node.root.path, bundle.files)
         self._store_seq = last_backup_of(Store(store, Path(), ())).seq if store else 0
         self._content = f"{bundle.verified.deploy_sha256} {self._store_seq}".encode()
-        self._scratch = self.root.path.absolute() / SCRATCH
+        self._scratch = self.root.path.absolute() / self.scratch
 
     def backup_due(self) -> int | None:
         return self.state.status.due if self.root.read_if_there(_SAVED) == self._content else 0

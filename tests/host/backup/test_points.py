@@ -21,7 +21,7 @@ from gitmesh.host.adapters import adapter
 from gitmesh.host.adapters.base import Consumer, Credential
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
-from gitmesh.host.backup import restic
+from gitmesh.host.backup import restic_process
 from gitmesh.host.backup.dumps import inspect_source, start_dump
 from gitmesh.host.backup.logins import reconcile_dump_logins
 from gitmesh.host.backup.points import expire_points, fetch_point, list_points, retained_points
@@ -43,7 +43,7 @@ def slow(test: Callable[..., None]) -> Any:
 
 @pytest.fixture(autouse=True)
 def _few_retries(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(restic, "MAX_RETRIES", 3)
+    monkeypatch.setattr(restic_process, "MAX_RETRIES", 3)
 
 
 @pytest.fixture
