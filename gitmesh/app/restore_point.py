@@ -3,40 +3,68 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.nodes.await_restore import is_running
+from gitmesh.app.nodes.await_restore import is_running, restore_phase
 from gitmesh.app.nodes.mesh_status import collect_status
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.workspace.assignment_edits import place_requirement
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.publish import push_or_propose
 from gitmesh.app.workspace.pull_requests import PushedBranch
-from gitmesh.app.workspace.restore_request import next_request, put_restore_request, reset_images, saved_data
-from gitmesh.app.workspace.save_edits import write_changes
+from gitmesh.app.workspace.restore_request import (
+    copy_images,
+    next_request,
+    put_restore_request,
+    request_history,
+    reset_images,
+    saved_data,
+)
+from gitmesh.app.workspace.save_edits import Changes, write_changes
+from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import DAY, Point
-from gitmesh.core.model.transfer import restore_id
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.record import RecordedTransfer
+from gitmesh.core.model.transfer import TransferPhase, restore_id
+from gitmesh.core.resolve.upgrades import image_data_versions
 from gitmesh.report.backups import backups_of
+from gitmesh.report.status import MeshStatus
 from gitmesh.report.wording import in_utc
 
 _POINT_ID = re.compile(r"[0-9a-f]{4,}")
 _COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
 
 
-class PointRestore(Struct, frozen=True):
+class RestoreOptions(Struct, frozen=True, kw_only=True):
+    """The options of `gitmesh restore`. Each of `places` has the form REQUIREMENT=PATH."""
+
+    at: str | None = None
+    only: tuple[str, ...] = ()
+    places: tuple[str, ...] = ()
+    keep_images: bool = False
+    allow_fallback: bool = False
+
+
+class PointRestore(Struct, frozen=True, kw_only=True):
     """The restore of an assignment's `parts`. `images` lists the files in which images are reset."""
 
     assignment: str
     point: Point
     parts: Sequence[str]
+    skipped: Sequence[str]
+    places: Mapping[str, str]
+    """The directories that get a new path."""
     images: Sequence[str]
+    last_consistent: Point | None
+    """The alternative to a fallback point."""
 
 
 def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
@@ -68,10 +96,8 @@ def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
 def request_restore(
     folder: Path,
     name: str,
-    at: str | None,
+    options: RestoreOptions,
     confirm: Callable[[PointRestore], None],
-    *,
-    keep_images: bool,
     credentials: Path | None = None,
 ) -> tuple[PointRestore, PushedBranch | None]:
     """Commit and push a restore, unless the same one is under way. Return its pull request, if any."""
@@ -87,13 +113,12 @@ def request_restore(
             f"the node of {id_} reports no restore point\nto load a database dump, pass its FILE",
             "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
         )
-    point, (draft, module) = select_point(id_, saved.points, at), open_assignment(checkout, id_)
-    images = {} if keep_images else reset_images(checkout, module.name, point)
-    restore = PointRestore(id_, point, saved_data(checkout, id_, point), list(images))
-    title += in_utc(point.time)
-    if not _is_under_way(checkout, restore, is_idle=is_running(status, [id_])):
-        put_restore_request(draft, point, next_request(checkout, id_), restore.parts)
-        changes = {draft.path: draft.blob, **images}
+    restore, changes = _plan_restore(checkout, status, id_, saved.points, options)
+    title += in_utc(restore.point.time)
+    if changes or not _is_under_way(checkout, status, restore):
+        draft, _ = open_assignment(checkout.with_files(changes), id_)
+        put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
+        changes = {**changes, draft.path: draft.blob}
         if has_uncommitted(folder, *changes):
             raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
         for each in checkout.with_files(changes).resolve()[1]:
@@ -104,11 +129,101 @@ def request_restore(
     return restore, push_or_propose(clone, title)
 
 
-def _is_under_way(checkout: Checkout, restore: PointRestore, *, is_idle: bool) -> bool:
-    """Return whether main has an unfinished request for the point. The record lags behind an idle node."""
-    request, record = checkout.mesh.assignments[restore.assignment].restore, checkout.record
+def _plan_restore(
+    checkout: Checkout, status: MeshStatus, id_: str, points: Sequence[Point], options: RestoreOptions
+) -> tuple[PointRestore, Changes]:
+    """Return the restore, and the changes of images and paths that accompany its request."""
+    point = select_point(id_, points, options.at)
+    available = saved_data(checkout, id_, point)
+    for name in options.only:
+        if name not in available:
+            raise UsageError(f"the restore point has no `{name}`\n--only accepts: {', '.join(available)}")
+    parts = [name for name in available if name in options.only or not options.only]
+    skipped = [name for name in available if name not in parts]
+    places = _parse_places(checkout, id_, options.places, parts)
+
+    is_done = restore_phase(checkout, status, id_) is TransferPhase.DONE
+    unfinished = None if is_done else _requested_transfer(checkout, id_)
+    if skipped or options.keep_images:  # older images may not be able to read the skipped parts
+        images = _running_images(checkout, unfinished) if unfinished else {}
+    else:
+        images = reset_images(checkout, module_of(id_), point)
+
+    # The replaced request may have given a directory a new path, which its data never reached.
+    unmoved = {}
+    for name, current, requested in _new_paths(unfinished) if unfinished else ():
+        if name in parts:
+            places.setdefault(name, requested)
+        else:
+            unmoved[name] = current
+    changes = dict(images)
+    for name, path in (places | unmoved).items():
+        changes |= place_requirement(checkout.with_files(changes), id_, name, path).changes
+
+    restore = PointRestore(
+        assignment=id_,
+        point=point,
+        parts=parts,
+        skipped=skipped,
+        places=places,
+        images=list(images),
+        last_consistent=max((each for each in points if each <= point and not each.fallback), default=None),
+    )
+    return restore, checkout.differing(changes)
+
+
+def _parse_places(checkout: Checkout, id_: str, texts: Sequence[str], parts: Sequence[str]) -> dict[str, str]:
+    needs = checkout.mesh.modules[module_of(id_)].requires
+    directories = [name for name in parts if needs[name].contract == "directory"]
+    places = {}
+    for text in texts:
+        name, _, path = text.partition("=")
+        if name not in directories or not path:
+            raise UsageError(
+                "--place expects REQUIREMENT=PATH for a directory that is restored: "
+                f"{', '.join(directories) or 'none'}\n"
+                "to make room for a database or bucket, move its server's directory with `gitmesh place`"
+            )
+        places[name] = path
+    return places
+
+
+def _requested_transfer(checkout: Checkout, id_: str) -> RecordedTransfer | None:
+    """Return the transfer for main's restore request, unless a deployment has recorded its end."""
+    if (request := checkout.mesh.assignments[id_].restore) is None:
+        return None
+    record = checkout.resolve()[0].record
+    return record.transfers.get(restore_id(record.of(id_).as_, request.request))
+
+
+def _new_paths(transfer: RecordedTransfer) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the current path and the new path of each directory that moves within its node."""
+    for name, origin in transfer.origins.items():
+        target = transfer.targets[name]
+        if origin.kind == "directory" and origin.node == target.node and origin.where != target.where:
+            yield name, origin.where, target.where
+
+
+def _running_images(checkout: Checkout, unfinished: RecordedTransfer) -> Changes:
+    """Return the changes that undo the image resets of the requests that were never carried out."""
+    id_, data = unfinished.spec.assignment, next(iter(unfinished.origins.values()))
+    for _, before in request_history(checkout, id_):
+        module = before.modules.get(module_of(id_))
+        if module and image_data_versions(module) == data.versions:
+            return copy_images(checkout, module)
+    return {}
+
+
+def _is_under_way(checkout: Checkout, status: MeshStatus, restore: PointRestore) -> bool:
+    """Return whether main has this request, and the nodes have neither finished nor given up on it."""
+    assignment = checkout.mesh.assignments[restore.assignment]
+    id_, request = assignment.id, assignment.restore
     if request is None or request.point != restore.point.id:
         return False
-    identity = record.of(restore.assignment).as_
-    is_open = restore_id(identity, request.request) in record.transfers and not is_idle
-    return is_open or request.request > record.restored.get(identity, 0)
+    if set(request.only or (*restore.parts, *restore.skipped)) != set(restore.parts):
+        return False
+    if pending_restore(checkout.record, assignment):
+        return True
+    # The record lags behind the node.
+    has_ended = is_running(status, [id_]) or restore_phase(checkout, status, id_) is TransferPhase.ABORTED
+    return not has_ended and _requested_transfer(checkout, id_) is not None

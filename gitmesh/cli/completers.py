@@ -105,6 +105,16 @@ def placeable_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
 
 
 @_completer
+def data_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    """Complete the directories, databases and buckets of the typed NAME."""
+    from gitmesh.core.data.requirements import stateful_requirements
+
+    module = mesh.modules[module_of(ctx.params["name"])]
+    names = stateful_requirements(module, mesh.contracts)
+    return (name for name in names if module.requires[name].contract != "secret")
+
+
+@_completer
 def pinnable_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the requirements that a module satisfies, except secrets, which cannot be pinned."""
     requires = _typed_module(mesh, ctx).requires

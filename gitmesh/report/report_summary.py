@@ -74,6 +74,7 @@ def read_report(
         notes=notes,
         backups=report.backups or BackupReport(),
         capacity=report.capacity,
+        transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},
         leaving=tuple(f"{module}@{report.node}" for module in sorted(unassigned)),
         failures=failures_of(report, assignments, vault),
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.

@@ -13,6 +13,7 @@ from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
+from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.report.hint import Hint
 from gitmesh.report.rollouts import RolloutProgress
@@ -91,6 +92,7 @@ class NodeStatus(Struct, frozen=True):
     leaving: Sequence[str] = ()
     """The assignments that the node still has, although the deployment removed or moved them."""
     capacity: Capacity | None = None
+    transfers: Mapping[str, TransferPhase] = field(default_factory=dict)
 
     @property
     def has_left(self) -> bool:

@@ -6,11 +6,13 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.await_deployment import Outcome, await_deployment
+from gitmesh.app.nodes.await_deployment import Outcome, WaitResult, await_deployment
 from gitmesh.app.nodes.sync_rounds import Goal, Round
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.report.causes import Cause
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import APPLIED, MeshStatus
@@ -24,8 +26,16 @@ def await_restore(
     folder: Path, ids: Collection[str], minutes: int, on_waiting: Callable[[str], None]
 ) -> bool:
     """Return True once main's assignments `ids` run, or False if main needs approval. Raises CommandError."""
+    checkout = open_mesh(folder)
 
     def remaining(round_: Round) -> list[str]:
+        for id_ in ids:
+            if restore_phase(checkout, round_.status, id_) is TransferPhase.ABORTED:
+                details = WaitResult(Outcome.FAILED, round_, list(ids)).describe(folder)
+                raise CommandError(
+                    f"{id_} was not restored, and its data is unchanged\n\n{details}\n\n"
+                    "its updates wait until you request another restore or revert this one's commit"
+                )
         return [] if is_running(round_.status, ids) else ["the restore is not complete yet"]
 
     def is_unrelated(cause: Cause) -> bool:
@@ -33,15 +43,26 @@ def await_restore(
         return not is_behind and not _concerns(cause, {*ids, *map(node_of, ids)})
 
     goal = Goal(ids, remaining, is_unrelated, patience=_PATIENCE_SECONDS)
-    result = await_deployment(open_mesh(folder), goal, minutes, on_waiting)
+    result = await_deployment(checkout, goal, minutes, on_waiting)
     if result.outcome in (Outcome.HEALTHY, Outcome.AWAITS_APPROVAL):
         return result.outcome is Outcome.HEALTHY
     details = result.describe(folder)
     if result.outcome is Outcome.TIMED_OUT:
-        message = f"the restore is still in progress after {minutes} min\n\n{details}"
+        message = (
+            f"the restore is still in progress after {minutes} min, and continues on the nodes\n\n{details}"
+        )
         raise CommandError(message, "gitmesh status --watch")
-    message = f"the restore cannot finish, and stays requested until you revert its commit\n\n{details}"
+    message = f"the restore is stuck; the nodes keep trying until you revert its commit\n\n{details}"
     raise CommandError(message, "gitmesh status")
+
+
+def restore_phase(checkout: Checkout, status: MeshStatus, id_: str) -> TransferPhase | None:
+    """Return how far the assignment's node got with main's restore request, if the node reports it."""
+    assignment = checkout.mesh.assignments.get(id_)
+    if assignment is None or assignment.restore is None:
+        return None
+    transfer = restore_id(identity_of(assignment, None), assignment.restore.request)
+    return next((each.transfers.get(transfer) for each in status.nodes if each.node == assignment.node), None)
 
 
 def is_running(status: MeshStatus, ids: Collection[str]) -> bool:

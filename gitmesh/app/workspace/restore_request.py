@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -12,10 +12,12 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.backup import Point
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Container, Module
+from gitmesh.core.model.mesh import Container, Mesh, Module
 from gitmesh.core.resolve.backups import dumped_requirements, exclusions
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
@@ -35,6 +37,22 @@ def put_restore_request(draft: AssignmentDraft, point: Point, request: int, part
     taken = f"{datetime.fromtimestamp(point.time, UTC):%FT%TZ}"
     selected = {"point": point.id, "generation": point.generation, "taken": taken}
     draft.put(["restore"], {**selected, "only": list(parts), "request": request})
+
+
+def request_history(checkout: Checkout, id_: str) -> Iterator[tuple[int, Mesh]]:
+    """Yield when each of the application's restores was requested, and the mesh before it, newest first."""
+    identity = checkout.record.of(id_).as_
+
+    def last_request(mesh: Mesh) -> int:
+        own = (each for each in mesh.assignments.values() if identity_of(each, None) == identity)
+        return next((each.restore.request for each in own if each.restore), 0)
+
+    options = ("--first-parent", "--min-parents=1", "--no-show-signature", "--format=%ct %H", "-Grequest")
+    log = OperatorClone(checkout.folder).git("log", *options, "--", f"assignments/*/{module_of(id_)}.yaml")
+    for time, commit in map(str.split, log.splitlines()):
+        before = open_mesh(checkout.folder, f"{commit}^").mesh
+        if last_request(open_mesh(checkout.folder, commit).mesh) > last_request(before):
+            yield int(time), before
 
 
 def data_nodes(checkout: Checkout, id_: str) -> dict[str, str]:
@@ -84,7 +102,17 @@ def reset_images(checkout: Checkout, name: str, point: Point) -> Changes:
     """Return the changes that give a module the images that wrote the point's data. Raises CommandError."""
     if (module := _module_at(checkout, name, point)) is None:
         raise CommandError(f"main's history has no `{name}` at the restore point's commit\n{_KEEP_IMAGES}")
-    before = _own_images(module)
+    changes = copy_images(checkout, module)
+    if changes and checkout.assignments_of(name)[1:]:
+        raise CommandError(
+            f"the restore point has other images, but several nodes run `{name}`\n{_KEEP_IMAGES}"
+        )
+    return changes
+
+
+def copy_images(checkout: Checkout, module: Module) -> Changes:
+    """Return the changes that bring back the images of an earlier version of `module`."""
+    name, before = module.name, _own_images(module)
     path = f"modules/{name}/module.yaml"
     path = path if path in checkout.files else f"modules/{name}/{OVERRIDE}"
     blob = original = checkout.files.get(path, b"")
@@ -94,10 +122,6 @@ def reset_images(checkout: Checkout, name: str, point: Point) -> Changes:
                 blob = put(blob, [*keys, "image"], old.image)
                 if old.upgrade and old.upgrade.version:
                     blob = put(blob, [*keys, "upgrade", "version"], old.upgrade.version)
-    if blob != original and checkout.assignments_of(name)[1:]:
-        raise CommandError(
-            f"the restore point has other images, but several nodes run `{name}`\n{_KEEP_IMAGES}"
-        )
     return {} if blob == original else {path: blob}
 
 

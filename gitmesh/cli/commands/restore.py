@@ -28,6 +28,7 @@ from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.model.ids import assignment_of
 
 if TYPE_CHECKING:
+    from gitmesh.app.restore_point import PointRestore, RestoreOptions
     from gitmesh.host.data.drivers.database import Database, Restored
 
 _PROGRESS_SECONDS = 15
@@ -40,6 +41,21 @@ _PROGRESS_SECONDS = 15
 @click.option(
     "--at", metavar="TIME", help="Use the last point up to this UTC date or time, or the point with this ID."
 )
+@click.option(
+    "--only",
+    metavar="REQUIREMENT",
+    multiple=True,
+    shell_complete=completers.data_requirements,
+    help="Restore only this directory, database or bucket, and keep the current images. Repeatable.",
+)
+@click.option(
+    "--place",
+    "places",
+    metavar="REQUIREMENT=PATH",
+    multiple=True,
+    help="Restore a directory to a new path, such as on another disk, and use it there. Repeatable.",
+)
+@click.option("--allow-fallback", is_flag=True, help="Accept a point that may be inconsistent.")
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @implied_sync_option
@@ -54,6 +70,9 @@ def restore(
     name: str,
     file: str | None,
     at: str | None,
+    only: tuple[str, ...],
+    places: tuple[str, ...],
+    allow_fallback: bool,
     keep_images: bool,
     yes: bool,
     wait: int,
@@ -79,12 +98,17 @@ def restore(
         if file is None:
             if source or on:
                 raise UsageError("--database and --on need a FILE")
-            _restore_point(
-                name, at, repo, credentials, keep_images=keep_images, yes=yes, wait=wait, form=form
+            from gitmesh.app.restore_point import RestoreOptions
+
+            choices = RestoreOptions(
+                at=at, only=only, places=places, keep_images=keep_images, allow_fallback=allow_fallback
             )
+            _restore_point(name, choices, repo, credentials, yes=yes, wait=wait, form=form)
             return
-        if at or keep_images:
-            raise UsageError("--at and --keep-images cannot be used with a FILE")
+        if at or only or places or allow_fallback or keep_images:
+            raise UsageError(
+                "--at, --only, --place, --allow-fallback and --keep-images cannot be used with a FILE"
+            )
     with report_errors_as(form), _open_dump(file, name) as backup:
         target = locate_database(name, on, root, repo, credentials)
         if target.route.host != access.HERE:
@@ -97,36 +121,31 @@ def restore(
 
 def _restore_point(
     name: str,
-    at: str | None,
+    options: RestoreOptions,
     repo: Path | None,
     credentials: Path | None,
     *,
-    keep_images: bool,
     yes: bool,
     wait: int,
     form: str,
 ) -> None:
     from gitmesh.app.nodes.await_restore import await_restore
-    from gitmesh.app.restore_point import PointRestore, request_restore
+    from gitmesh.app.restore_point import request_restore
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.report.safe import safe
-    from gitmesh.report.wording import in_utc
 
     def show(text: str) -> None:
         click.echo("\n".join(map(safe, text.splitlines())), err=form == "json")
 
     def review(chosen: PointRestore) -> None:
-        show(f"{chosen.assignment} returns to {in_utc(chosen.point.time)} (restore point {chosen.point.id})")
-        show(f"  replaces: {', '.join(chosen.parts)}; the current data is kept until you purge it")
-        for path in chosen.images:
-            show(f"  resets the images in {path}")
+        if chosen.point.fallback and not options.allow_fallback:
+            _require_consent(chosen, yes=yes)
+        show("\n".join(_describe(chosen)))
         if not (yes or confirm("Commit and push this?", UsageError("pass --yes to confirm"))):
             raise CommandError("nothing was written")
 
     folder = open_mesh(repo).require_settings().folder
-    chosen, proposal = request_restore(
-        folder, name, at, review, keep_images=keep_images, credentials=credentials
-    )
+    chosen, proposal = request_restore(folder, name, options, review, credentials)
     id_, result, following = chosen.assignment, "requested", "gitmesh status --watch"
     show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")
     if proposal:
@@ -137,7 +156,32 @@ def _restore_point(
     elif wait:
         result, following = "awaits-approval", "gitmesh approve"
     document = {"v": 1, "assignment": id_, "point": chosen.point.id, "result": result, "next": [following]}
+    document["skipped"] = chosen.skipped
     click.echo(json.dumps(document) if form == "json" else f"next: {following}")
+
+
+def _require_consent(chosen: PointRestore, *, yes: bool) -> None:
+    from gitmesh.cli.output.fallback_consent import ask_for_fallback
+
+    other = chosen.last_consistent
+    options = f"pass --at {other.id} or --allow-fallback" if other else "to use it, pass --allow-fallback"
+    if not ask_for_fallback(chosen.assignment, chosen.point, other, options=options, yes=yes):
+        raise CommandError("nothing was written\nto select another point, pass --at")
+
+
+def _describe(chosen: PointRestore) -> Iterator[str]:
+    from gitmesh.report.wording import in_utc
+
+    kind = "fallback" if chosen.point.fallback else "restore"
+    yield f"{chosen.assignment} returns to {in_utc(chosen.point.time)} ({kind} point {chosen.point.id})"
+    yield f"  replaces: {', '.join(chosen.parts)}; the current data is kept until you purge it"
+    for name, path in chosen.places.items():
+        yield f"  restores {name} to {path}, and uses it there from then on"
+    for path in chosen.images:
+        yield f"  resets the images in {path}"
+    if chosen.skipped:
+        yield f"  keeps: {', '.join(chosen.skipped)} and the running images"
+        yield "warning: the restored and the kept parts may no longer match, such as rows and their files"
 
 
 @contextmanager

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.data.receipts import pending_restore
+from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import Mesh
-from gitmesh.core.model.record import Record
+from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.model.record import Record, RecordedTransfer
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
-from gitmesh.core.model.transfer import Transfer
+from gitmesh.core.model.transfer import Transfer, restore_id
 from gitmesh.core.resolve.backups import dumped_requirements, exclusions, is_application
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -45,6 +48,10 @@ def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
         elif request.generation > len(draft.record.backups.get(draft.entries[id_].as_, ())):
             problem = f"it has no backups of generation {request.generation}"
         else:
+            if transfer := draft.next_record.transfers.get(
+                restore_id(draft.entries[id_].as_, request.request)
+            ):
+                yield from _check_nesting(transfer, assignment.at.child("place"))
             continue
         fixes = (
             Fix("list the available restore points", "gitmesh backup list"),
@@ -53,6 +60,22 @@ def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
         yield Refusal(
             Code.RESTORE_REFUSED, id_, f"the assignment cannot be restored: {problem}", at, answers=fixes
         )
+
+
+def _check_nesting(restore: RecordedTransfer, at: At) -> Iterator[Refusal]:
+    """Refuse a new path that overlaps a replaced directory, which could then not be purged separately."""
+    for old, new in product(restore.origins.values(), restore.targets.values()):
+        is_moved = not is_same_path(restore.origins[new.requirement].at, new.node, new.where)
+        is_nested = is_at_or_below(old.where, new.where) or is_at_or_below(new.where, old.where)
+        if new.kind == "directory" and old.node == new.node and is_moved and is_nested:
+            yield Refusal(
+                Code.RESTORE_REFUSED,
+                restore.spec.assignment,
+                f"`{new.requirement}` cannot be restored to {new.where}, which overlaps the current data "
+                f"in {old.where}",
+                at.child(new.requirement),
+                answers=(Fix("choose a path that neither contains that directory nor is inside it"),),
+            )
 
 
 def check_transfers(draft: ResolutionDraft) -> Iterator[Refusal]:

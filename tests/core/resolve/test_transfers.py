@@ -294,3 +294,29 @@ def test_plan_names_the_data_and_the_addresses(first, change, expected):
     assert {(each.verb, each.subject) for each in plan_mesh(deploy(first), started).kept} == expected
     assert not plan_mesh(started, deploy(started.record, change)).kept
     assert "cancel-transfer" in {each.verb for each in plan_mesh(started, deploy(started.record)).kept}
+
+
+def restore_to(path: str, request: int = 1) -> dict[str, str]:
+    return {APP: restore(request) + f"place: {{data: {path}}}\n"}
+
+
+def test_restore_onto_another_disk_orphans_the_previous_directory(first):
+    change = restore_to("/mnt/large", 2)
+    record = deploy(deploy(first, restore_to("/mnt/small")).record, change).record
+    assert transfers(record)[0].parts[0].target.location == "/mnt/large"
+    assert ("athens", DATA) not in orphans(record)
+    done = deploy(end(record, "done"), change).record
+    assert ("athens", DATA) in orphans(done) and ("athens", "/mnt/large") not in orphans(done)
+    assert not (done.transfers or done.of("app@athens").moving)
+
+
+def test_reverted_restore_onto_another_disk_keeps_the_directory(first):
+    record = deploy(deploy(first, restore_to("/mnt/small")).record).record
+    record = deploy(end(record, "cancelled")).record
+    assert not (record.transfers or record.of("app@athens").moving or ("athens", DATA) in orphans(record))
+
+
+@pytest.mark.parametrize("path", ["/mnt/app/data/inner", "/mnt/app"])
+def test_restore_is_refused_inside_or_around_the_replaced_directory(path):
+    record = deploy(Record(), {APP: SETTINGS + "place: {data: /mnt/app/data}\n"}).record
+    assert resolve_next(record, START, restore_to(path))[1] == {Code.RESTORE_REFUSED}
