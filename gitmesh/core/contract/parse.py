@@ -19,7 +19,7 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 
 REQUIREMENT_KEYS = frozenset((
     "module", "host", "mesh", "operator", "narrow", "takes", "optional", "as", "was", "seat", "max-age",
-    "default",
+    "default", "backup-live",
 ))  # fmt: skip
 """A requirement's own keys, which cannot be used as names of asks."""
 _PLACEHOLDER = re.compile(r"\{([^{}]*)\}")

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.copy_commands import server_of
 from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
+from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.resolve import backups
@@ -56,6 +57,8 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
     is_server = any(map(backups.is_dumped, mesh.modules[module_of(id_)].provides.values()))
     schedules = mesh.backup.schedules if mesh.backup else {}
     schedule = schedules.get(id_) or schedules.get(module_of(id_))
+    requirements = used_requirements(mesh, mesh.assignments[id_])
+    marked = {each.name: each.backup_live for each in requirements if each.backup_live}
     return BackupSet(
         passwords=backups.password_ids(resolution.record, id_),
         directories={
@@ -64,6 +67,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
             if (patterns := backups.exclusions(mesh, id_, name)) is not None
         },
         databases=databases,
+        live=marked if can_read(resolution.formats, V0_4) else {},
         keys={
             each.id.partition(".")[2]: each.id
             for each in read

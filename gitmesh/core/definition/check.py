@@ -205,7 +205,7 @@ def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Cont
             )
 
 
-_OPTIONS = ("narrow", "takes", "optional", "as", "was", "seat", "max-age")
+_OPTIONS = ("narrow", "takes", "optional", "as", "was", "seat", "max-age", "backup-live")
 
 
 def _misspelt_option_fix(name: str, asks: list[str]) -> Fix | None:
@@ -278,9 +278,17 @@ def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Co
 
 
 def _check_options(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
-    """Refuse an invalid `seat` or `takes: apply`, and `takes` or `max-age` without a secret field."""
+    """Refuse an invalid `seat` or `takes: apply`, and options that do not apply to the contract."""
     _check_seat(checker, requirement)
     _check_takes_apply(checker, requirement)
+    if requirement.backup_live and contract.name != "bucket":
+        checker.refuse(
+            Code.ASK_UNKNOWN,
+            f"{requirement.name}.backup-live",
+            "`backup-live` only applies to directories and buckets",
+            requirement.at.child("backup-live"),
+            "remove `backup-live`",
+        )
     secret = any(field.secret for field in contract.fields.values())
     for option, value in (("takes", requirement.takes), ("max-age", requirement.max_age)):
         if value is not None and not secret:

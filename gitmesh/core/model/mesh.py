@@ -148,6 +148,8 @@ class Requirement(Struct, frozen=True):
     """The operator value's type."""
     has_default: bool = False
     default: Json = None
+    backup_live: tuple[str, ...] = ()
+    """The folders that a backup may copy while the application runs. `.` is the whole directory or bucket."""
 
 
 class EnvFile(Struct, frozen=True):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.reads import module_texts
 from gitmesh.core.definition.retired_forms import retired_fix
+from gitmesh.core.model.backup import WHOLE
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
 from gitmesh.core.model.mesh import (
     ConditionalPart,
@@ -35,7 +36,7 @@ from gitmesh.repo.load.like import merge_like
 from gitmesh.repo.load.mesh_file import suggest_time_zone, time_zones
 
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
-_OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age")
+_OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age", "backup-live")
 _PLAIN = KEY_RELEASES[KeyScope.CONTAINER].keys()
 _NOT_INHERITED_BY_JOBS = ("after", "reload", "rollback", "tty")
 _NUMBERS = {"major": 1, "minor": 2, "patch": 3}
@@ -182,6 +183,8 @@ class _ModuleParser:
         if "mesh" in entry:
             return Requirement(name, ProviderKind.MESH, entry["mesh"], at)
         asked = {key: each for key, each in entry.items() if key not in _OPTIONS}
+        live = entry.get("backup-live")
+        backup_live = (WHOLE,) if live is True else tuple(live or ())
         if "host" in entry:
             return Requirement(
                 name,
@@ -191,6 +194,7 @@ class _ModuleParser:
                 self.literal(asked, at),
                 optional=optional,
                 was=entry.get("was"),
+                backup_live=backup_live,
             )
         return Requirement(
             name,
@@ -205,6 +209,7 @@ class _ModuleParser:
             was=entry.get("was"),
             seat=entry.get("seat"),
             max_age=entry.get("max-age"),
+            backup_live=backup_live,
         )
 
     # --- containers ------------------------------------------------------------------------------------
