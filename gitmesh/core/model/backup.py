@@ -129,11 +129,17 @@ class SavedDump(Struct, frozen=True, kw_only=True):
 
 
 class SavedBucket(Struct, frozen=True):
-    """A ZIP archive of the bucket of the identity `name`, at `path` in the restore point's snapshot."""
+    """The bucket of the identity `name`: the folder `path` in `snapshot`, with `files` files of `size` bytes.
+
+    Before format 0.4.0, those fields are empty and `path` is a ZIP archive next to the manifest.
+    """
 
     name: str
     path: str
     objects: int
+    snapshot: str = ""
+    size: int = 0
+    files: int = 0
 
 
 class PartSize(Struct, frozen=True, order=True):
@@ -174,7 +180,9 @@ class Manifest(Struct, frozen=True, kw_only=True):
         """
         if name in self.directories:
             return [(each, self.directories[name]) for each in self.snapshots.get(name, (self.files,))]
-        return [(point, self.databases[name].path if name in self.databases else self.buckets[name].path)]
+        if bucket := self.buckets.get(name):
+            return [(bucket.snapshot or point, bucket.path)]
+        return [(point, self.databases[name].path)]
 
 
 class Point(Struct, frozen=True, order=True, kw_only=True):
