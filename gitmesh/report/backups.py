@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.model.backup import BackupReport, BackupStatus
+from gitmesh.core.model.backup import BackupProgress, BackupReport, BackupStatus
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import assignment_of
@@ -49,6 +49,7 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
     if missing := [name for name in sets if name not in saved and name not in moving]:
         yield f"no backup yet: {join_with_and(missing)}"
+    yield from progress_lines(report.sets)
     yield from _uncovered_lines(report)
 
 
@@ -60,7 +61,7 @@ def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator
         due = in_utc(max(each.due, now)) if each.due else "not scheduled"
         rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
     yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
-    for line in _uncovered_lines(report):
+    for line in (*progress_lines(report.sets), *_uncovered_lines(report)):
         yield from screen.wrap(line, indent=2)
 
 
@@ -71,12 +72,23 @@ def point_table(sets: Mapping[str, BackupStatus], screen: Screen = PIPE) -> Iter
         for name, status in sets.items()
         for each in status.points
     ]
-    return screen.table(("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), rows)
+    yield from progress_lines(sets)
+    yield from screen.table(("NAME", "POINT", "TIME", "SIZE", "REASON", "COMMIT"), rows)
 
 
 def format_size(size: int) -> str:
     power = min(4, max(0, size.bit_length() - 1) // 10)
     return f"{size / 1024**power:.1f} {'KMGT'[power - 1]}iB" if power else f"{size} B"
+
+
+def describe_progress(name: str, progress: BackupProgress) -> str:
+    activity = "verifying" if progress.task == "verify" else "backing up"
+    remaining = f", {format_size(max(0, progress.total - progress.done))} remaining" if progress.total else ""
+    return f"{activity} {name}: {format_size(progress.done)} done{remaining}"
+
+
+def progress_lines(sets: Mapping[str, BackupStatus]) -> Iterator[str]:
+    return (describe_progress(name, each.progress) for name, each in sets.items() if each.progress)
 
 
 def _uncovered_lines(report: BackupReport) -> Iterator[str]:

@@ -38,7 +38,7 @@ from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize, short_t
 
 _LOGS = Hint("gitmesh logs {subject}")
 _DOCTOR = Hint("gitmesh doctor", "{node}")
-_BACKUP_LOG = Hint("journalctl --unit gitmesh-backup", "{node}")
+_BACKUP_LOG = Hint("journalctl --unit 'gitmesh-backup*'", "{node}")
 _VAULT = Hint("gitmesh vault status", "{vault}")
 _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.NODE_REVOKED: (Hint("gitmesh what-if {node}"),),

@@ -23,6 +23,7 @@ from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.pull.backup_worker import BackupWorker
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.report.backups import describe_progress
 
 
 def select_sets(name: str | None, known: Sequence[str]) -> list[str]:
@@ -60,7 +61,8 @@ def local_worker(
     With `wait`, the pull finishes first, so that an immediate `gitmesh restore` finds the new points.
     """
     with access.node_errors("backup"), confine_network(root), RootDir(root) as files:
-        yield BackupWorker(LocalNode.read(read_installation(root), files, int(time.time())), progress)
+        node = LocalNode.read(read_installation(root), files, int(time.time()))
+        yield BackupWorker(node, progress, lambda name, counted: progress(describe_progress(name, counted)))
         if has_systemd(root) and wait:
             progress("publishing the results")
             with suppress(ContainerError):  # a slow pull does not make the backup fail

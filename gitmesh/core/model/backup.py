@@ -207,6 +207,14 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
     """Whether data that needs a pause was saved without one, so that it may be inconsistent."""
 
 
+class BackupProgress(Struct, frozen=True):
+    """The bytes that a running task has processed in its current step. `total` is 0 if unknown."""
+
+    task: str
+    done: int
+    total: int
+
+
 class BackupStatus(Struct, frozen=True, kw_only=True):
     """The reported backups of one application. `points` is oldest first; times are 0 for never."""
 
@@ -216,6 +224,7 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     verified: int = 0
     read_only: bool = False
     """Whether the last verification only read the repository, for lack of scratch space."""
+    progress: BackupProgress | None = None
 
 
 class BackupReport(Struct, frozen=True):

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import hashlib
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import DAY, BackupSpec
+from gitmesh.core.model.backup import DAY, BackupProgress, BackupSpec
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup.dumps import remove_helper_containers
+from gitmesh.host.backup.dumps import remove_helper_containers, spare_bytes
+from gitmesh.host.backup.locks import stop_request
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
 from gitmesh.host.backup.state import (
     VERIFY_SECONDS,
@@ -35,6 +37,10 @@ from gitmesh.trust.secret import Secret
 _RETRY_SECONDS = (15, 60, 300, 900, 3600, 4 * 3600)
 """The delays after consecutive failures. The last one repeats."""
 _PENDING_SECONDS = 300
+_LONG_ATTEMPT_SECONDS = 3600
+_PROGRESS_SECONDS = (60, 1800)
+"""The first and the longest interval between saving progress, each of which makes the node push a report."""
+RESUMABLE_CAUSES = (BackupCause.INTERRUPTED, BackupCause.UNREACHABLE, BackupCause.TIMEOUT)
 
 
 class BackupJob(ABC):
@@ -51,11 +57,14 @@ class BackupJob(ABC):
         self.spec, self.in_containers = bundle.declaration.backup.for_set(name), has_systemd(root.path)
         self.scratch, self.key_spool = scratch_of(identity), key_spool_of(identity)
         self.state = load_state(root, identity)
+        self.on_progress: Callable[[BackupProgress], None] = lambda _: None
+        self._started, self._save_progress_after = 0.0, 0.0
         values = {each: bundle.values.secrets.get(each) for each in (self.spec.credential, *secrets)}
         self.has_secrets = all(values.values())
         settings = (self.spec.settings, {id_: each and each.version for id_, each in values.items()})
         digest = hashlib.sha256(repr(settings).encode()).hexdigest()
-        if self.state.settings != digest:  # new settings may fix a failure
+        self._has_new_settings = self.state.settings != digest
+        if self._has_new_settings:  # new settings may fix a failure
             self.state = replace(self.state, settings=digest, opened=False, failures={})
         if self.state.url != self.spec.settings.url:
             self.state = SetState(settings=digest, url=self.spec.settings.url)
@@ -64,6 +73,10 @@ class BackupJob(ABC):
         """Reschedule everything if the clock was set back, or no task would be due until it catches up."""
         if self.state.last_run > now + DAY:
             self.state = SetState(settings=self.state.settings, url=self.state.url)
+
+    def should_stop(self) -> bool:
+        """Return whether a task that started before the current deployment should give way."""
+        return self._has_new_settings
 
     @abstractmethod
     def backup_due(self) -> int | None:
@@ -83,6 +96,9 @@ class BackupJob(ABC):
             may_prune = not (
                 state.pruned or self.spec.settings.append_only or BackupTask.VERIFY in state.failures
             )
+            upload = state.failures.get(BackupTask.BACKUP)
+            if upload and upload.cause in RESUMABLE_CAUSES:
+                may_prune = False  # it would delete the data that was uploaded so far
             times = {
                 BackupTask.BACKUP: self.backup_due(),
                 BackupTask.VERIFY: status.verified + VERIFY_SECONDS if status.points else None,
@@ -97,7 +113,8 @@ class BackupJob(ABC):
     def run(self, task: BackupTask, now: int, *, manual: bool = False) -> TaskFailure | None:
         """Run `task` and return its failure, if any. Raises `OSError` if the state cannot be saved."""
         state = self.state
-        state.last_run = now
+        state.last_run, state.progress = now, None
+        self._started, self._save_progress_after = time.monotonic(), _PROGRESS_SECONDS[0]
         count = state.failures[task].count if task in state.failures else 0
         delay = _RETRY_SECONDS[min(count, len(_RETRY_SECONDS) - 1)]
         if task is BackupTask.VERIFY and count > 1:
@@ -109,6 +126,7 @@ class BackupJob(ABC):
             state.failures, state.running = {**others, task: state.failures.get(task, failure)}, task
             state.failures[task] = replace(state.failures[task], count=failure.count, retry=failure.retry)
             save_state(self.root, self.identity, state)
+            self.root.remove(stop_request(self.identity))
             try:
                 if self.in_containers:
                     install_package("restic")
@@ -116,13 +134,17 @@ class BackupJob(ABC):
             except (BackupError, ContainerError, BusyError, OSError) as error:
                 message = without_secrets(" ".join(str(error).split()), self.bundle)
                 failure = replace(failure, cause=_cause_of(error), message=message)
+                elapsed = int(time.monotonic() - self._started)
+                is_cut_off = task is BackupTask.BACKUP and failure.cause == BackupCause.UNREACHABLE
                 if failure.cause == BackupCause.PENDING:
-                    failure = replace(failure, retry=now + min(delay, _PENDING_SECONDS))
-                state.failures[task] = failure
+                    delay = min(delay, _PENDING_SECONDS)
+                elif is_cut_off and elapsed > _LONG_ATTEMPT_SECONDS:  # a new outage, after much progress
+                    failure, delay = replace(failure, count=1), _RETRY_SECONDS[0]
+                state.failures[task] = replace(failure, retry=now + elapsed + delay)
             else:
                 state.failures, state.opened = others, True
                 state.pruned = task is BackupTask.PRUNE or (state.pruned and task is not BackupTask.VERIFY)
-        state.running = ""
+        state.running, state.progress = "", None
         save_state(self.root, self.identity, state)
         return state.failures.get(task)
 
@@ -132,23 +154,40 @@ class BackupJob(ABC):
         return self.bundle.values.secrets[id_].value
 
     def storage(self) -> BackupStorage:
-        return node_storage(self.root, self.spec, self.secret(self.spec.credential))
+        storage = node_storage(self.root, self.spec, self.secret(self.spec.credential))
+        return replace(storage, progress=self._follow_transfer) if self._started else storage
+
+    def _follow_transfer(self, done: int, total: int) -> None:
+        """Pass on the running task's progress, or raise an error that ends the task."""
+        if self.root.exists(stop_request(self.identity)):
+            raise BusyError("a deployment interrupted the task")
+        if self.state.running == BackupTask.VERIFY and not spare_bytes(self.root.path / self.scratch):
+            raise BackupError("the node's disk has no room for the verification", BackupCause.DISK_FULL)
+        progress, elapsed = BackupProgress(self.state.running, done, total), time.monotonic() - self._started
+        self.on_progress(progress)
+        if done and elapsed >= self._save_progress_after:
+            self.state.progress = progress
+            self._save_progress_after = elapsed + min(elapsed, _PROGRESS_SECONDS[1])
+            save_state(self.root, self.identity, self.state)
 
     @contextmanager
     def _empty_scratch(self) -> Iterator[None]:
-        self._clean_up()
+        remove_scratch(self.root, self.identity)
         self.root.make_directory(BACKUP_CACHE, 0o700)
         self.root.make_directory(self.scratch, 0o700)
         try:
             yield
         finally:
-            self._clean_up()
+            remove_scratch(self.root, self.identity)
 
-    def _clean_up(self) -> None:
-        if self.in_containers and self.root.entries(self.scratch):
-            remove_helper_containers(self.root.path.absolute() / self.scratch)
-        for each in (self.key_spool, self.scratch):
-            self.root.remove_tree(each)
+
+def remove_scratch(root: RootDir, identity: str) -> None:
+    """Remove a set's temporary files and the helper containers that use them."""
+    scratch = root.path.absolute() / scratch_of(identity)
+    if has_systemd(root.path) and scratch.is_dir() and any(scratch.iterdir()):
+        remove_helper_containers(scratch)
+    for each in (key_spool_of(identity), scratch_of(identity)):
+        root.remove_tree(each)
 
 
 def node_storage(root: RootDir, spec: BackupSpec, credential: Secret) -> BackupStorage:

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from msgspec import Struct, field
 
 from gitmesh.core.model import codec
-from gitmesh.core.model.backup import DAY, BackupStatus
+from gitmesh.core.model.backup import DAY, BackupProgress, BackupStatus
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.schedule import seconds, zone_of
 from gitmesh.fsops import RootDir
@@ -64,6 +64,7 @@ class SetState(Struct, kw_only=True):
     failures: dict[str, TaskFailure] = field(default_factory=dict)
     running: str = ""
     """The task in progress, or the task that was killed if no worker is running."""
+    progress: BackupProgress | None = None
     upgrade: str = ""
     upgrade_until: int = 0
 

@@ -10,8 +10,10 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError
-from gitmesh.host.backup.job import BackupJob
+from gitmesh.host.backup.job import RESUMABLE_CAUSES, BackupJob
+from gitmesh.host.backup.locks import VERIFICATION, held_locks, is_legacy_worker_running, stop_request
 from gitmesh.host.backup.logins import reconcile_dump_logins
 from gitmesh.host.backup.points import retained_points
 from gitmesh.host.backup.restic import BackupCause
@@ -22,10 +24,12 @@ from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.providers.backends import backend_of
 from gitmesh.host.pull.application_backup import ApplicationBackup
-from gitmesh.host.pull.backup_worker import BackupWorker, backup_jobs, is_worker_running, start_worker
+from gitmesh.host.pull.backup_worker import BackupWorker, backup_jobs, start_worker, startable_tasks
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import BackupFindings
 
+_LONG_TASK_SECONDS = 120
+"""How long due tasks queue behind a running task before they get another worker."""
 _PATIENCE = 5
 """The number of attempts, about ten minutes, after which a wait counts as a failure."""
 _RECENT_POINTS = 30
@@ -43,19 +47,27 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
     """Start due tasks and return the state. `healthy` lists working assignments; None on a paused node."""
     spec, found = bundle.declaration.backup, BackupFindings()
     unmanaged = dict(_maintain_logins(node, bundle, healthy or (), found))
+    held, jobs = held_locks(node.root), backup_jobs(node, bundle)
+    wanted = {job.identity for job in jobs if not job.should_stop()}
+    for identity in held - wanted - {VERIFICATION}:
+        node.root.update(stop_request(identity), b"")
     if spec is None:
         return found
     if not node.root.exists(BACKUPS):
         node.root.make_directory(BACKUPS)  # so that the logins are dropped when backups are disabled
-    is_running, jobs = is_worker_running(node), backup_jobs(node, bundle)
+    if is_legacy_worker_running(node.root):
+        held.update(job.identity for job in jobs)
     for job in jobs:
-        if isinstance(job, ApplicationBackup) and not is_running:
+        if isinstance(job, ApplicationBackup) and job.identity not in held:
             job.follow_stop(node.now)
-    found.wake = min((at for job in jobs for at in job.due_times().values()), default=None)
-    if healthy is not None and found.wake is not None and found.wake <= node.now and not is_running:
+    running = [job for job in jobs if job.identity in held]
+    next_task = min((at for job in jobs for at in job.due_times().values()), default=None)
+    found.wake = node.now if running else next_task
+    may_end_soon = any(node.now - job.state.last_run < _LONG_TASK_SECONDS for job in running)
+    if healthy is not None and not may_end_soon and startable_tasks(jobs, held, node.now):
         if has_systemd(node.root.path):
             try:
-                start_worker()
+                start_worker(len(running))
             except ContainerError as error:
                 found.conditions.append(
                     Condition(node.name, Reason.BACKUP_FAILED, f"cannot back up: {error}")
@@ -65,7 +77,9 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
             jobs = backup_jobs(node, bundle)
     sets = {}
     for job in jobs:
-        status = job.state.status
+        status, is_running = job.state.status, job.identity in held
+        if is_running and can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_4):
+            status = replace(status, progress=job.state.progress)
         listed = retained_points(status.points, spec.settings.keep).union(status.points[-_RECENT_POINTS:])
         due = (status.due or bundle.verified.approval.issued) * job.scheduled
         sets[job.name] = replace(status, due=due, points=tuple(sorted(listed)))
@@ -76,9 +90,12 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
 
 def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bool) -> Iterator[Condition]:
     subject, why = job.name if "@" in job.name else node.name, ""
+    progress = job.state.progress if is_running else None
     for task, (reason, phrase) in _FAILURES.items():
         failure = job.state.failures.get(task)
         if failure is None or (is_running and job.state.running == task and failure.count == 1):
+            continue
+        if progress and progress.task == task and failure.cause in (*RESUMABLE_CAUSES, BackupCause.PENDING):
             continue
         if failure.cause == BackupCause.PENDING and (
             failure.count < _PATIENCE or job.bundle.declaration.transfers
@@ -86,7 +103,8 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
             why = f": {failure.message}"
         else:
             yield Condition(subject, reason, f"{phrase}: {failure.message}")
-    if due and is_backup_overdue(job.spec.settings.schedule, due, node.now):
+    is_first_upload = progress is not None and not job.state.status.points
+    if due and not is_first_upload and is_backup_overdue(job.spec.settings.schedule, due, node.now):
         yield Condition(subject, Reason.BACKUP_OVERDUE, f"has missed the backup of {format_utc(due)}{why}")
 
 

@@ -20,7 +20,7 @@ from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.data.fence import remove_drop_ins
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER
-from gitmesh.host.node.home import BACKUP_CACHE, BACKUP_UNIT, ETC, HOME, DamagedStateError
+from gitmesh.host.node.home import BACKUP_CACHE, BACKUP_UNITS, ETC, HOME, DamagedStateError
 from gitmesh.host.node.man_page import PAGE
 from gitmesh.host.node.markers import CONTENT
 from gitmesh.host.node.programs import has_systemd, run, systemctl
@@ -290,7 +290,7 @@ def _remove_gitmesh_files(root: RootDir, retained: Mapping[str, str]) -> None:
         if (metrics := metrics_file(root.path, read_settings(root.path))) is not None:
             metrics.unlink(missing_ok=True)
     if root.exists(BACKUP_CACHE) and has_systemd(root.path):
-        run("systemctl", "stop", BACKUP_UNIT)
+        run("systemctl", "stop", *BACKUP_UNITS)
     if (root.path / SECRETS).is_mount():
         run("umount", "--lazy", root.shown(SECRETS))
     paths = (
