@@ -8,7 +8,9 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.confirmations import not_started_fact, unconfirmed_moves
 from gitmesh.core.data.receipts import receipt_of, receipts_among
+from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model import size_limits
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import assignment_of, node_of
@@ -99,10 +101,12 @@ def _has_not_started(report: Report | None, head: Head, assignment: str) -> bool
 
 
 def _pending_purges(record: Record) -> dict[str, str]:
-    """Map the id of each orphan being purged to the node that must confirm the deletion."""
+    """Map the id of each pending purge to the node that must confirm the deletion."""
     if not can_read(record.formats or FIRST_RELEASE, V0_2):
         return {}
-    return {id_: each.node for id_, each in record.purging.items() if not each.gone}
+    vault = node_of(record.holders.get("mesh-vault", ""))
+    backups = dict.fromkeys(backup_purges(record, RemovedState.PURGING), vault)
+    return backups | {id_: each.node for id_, each in record.purging.items() if not each.gone}
 
 
 def _is_reported_healthy(node_reports: Mapping[str, Report], head: Head, requirement: str) -> bool:

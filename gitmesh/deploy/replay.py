@@ -13,6 +13,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.core.data.confirmations import apply_confirmations, unconfirmed_moves
+from gitmesh.core.data.removed_backups import backup_purges
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.frozen_text import FIRST_DEPLOYED, find_first_deployed
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
@@ -108,7 +110,8 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
         if record != EMPTY:  # only an empty record starts in the newest formats
             record = replace(record, next_orphan=max(record.next_orphan, first + RESTORE_GAP))
         record = apply_confirmations(record, record.purging.keys() - set(mesh.purges))
-        if new := set(mesh.purges) - record.orphans.keys() - record.purging.keys() - unmatched:
+        known = {*record.orphans, *record.purging, *backup_purges(record, *RemovedState)}
+        if new := set(mesh.purges) - known - unmatched:
             record, unmatched = _match_purged_orphans(
                 _confirm_all_moves(record), mesh, unmatched | new, first
             )

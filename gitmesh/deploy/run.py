@@ -15,6 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.receipts import receipts_among
+from gitmesh.core.data.removed_backups import backup_purges
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.rollout import ModuleRollout
@@ -214,7 +216,8 @@ class Controller(Struct, frozen=True):
             for id_, entry in record.assignments.items()
             for name in (*entry.moving, *entry.unconfirmed)
         }
-        purged = record.purging.keys() - set(remote_state.mesh.purges)
+        purging = {*record.purging, *backup_purges(record, RemovedState.PURGING)}
+        purged = purging - set(remote_state.mesh.purges)
         if changed.isdisjoint({*moving, *purged, *revertible_upgrades(record)}) and not receipts_among(
             record, changed
         ):

@@ -4,13 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.model.backup import BackupProgress, BackupReport, BackupStatus
+from msgspec import Struct
+
+from gitmesh.core.model.backup import BackupProgress, BackupReport, BackupStatus, Point
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status import STOPPED, MeshStatus, format_age
 from gitmesh.report.wording import in_utc, join_with_and
+
+
+class RemovedApplication(Struct, frozen=True):
+    """The `points` of the former `assignment`, which only the vault's `node` can open."""
+
+    identity: str
+    assignment: str
+    node: str
+    points: tuple[Point, ...]
+
+
+def removed_applications(status: MeshStatus) -> Iterator[RemovedApplication]:
+    """Yield the removed applications whose backups are kept. Only the vault's node counts."""
+    for node in status.nodes:
+        for identity, each in sorted(node.backups.sets.items()):
+            if each.removed and status.vault in node.assignments:
+                yield RemovedApplication(identity, each.removed, node.node, each.points)
 
 
 def backups_of(status: MeshStatus) -> BackupReport:

@@ -2,8 +2,8 @@
 
 A secret's id, such as `gitea@athens.key`, gives its current location. Its permanent identity, such as
 `gitea_athens.key`, combines the application's identity and the requirement's first name. If the approval
-gives an identity a new id, the values move to that id. An unassigned secret is kept until its data is purged,
-except for a login, which its provider removes permanently.
+gives an identity a new id, the values move to that id. An unassigned secret is kept until its data and its
+backups are purged, except for a login, which its provider removes permanently.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.removed_backups import has_backups
+from gitmesh.core.model.backup import PASSWORD_PREFIX, RemovedState
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import assignment_of, node_of
@@ -88,7 +90,7 @@ def _orphan_secrets(
         before = (was for was in each.was or () if was != id_)
         orphans[str(each.identity)] = replace(each, was=(*before, id_))
     orphans = _mark_purging(approved_secrets.record, orphans)
-    purged = set(_purged_identities(approved_secrets.record, orphans))
+    purged = set(_unneeded_identities(approved_secrets.record, orphans))
     orphans = {
         identity: each
         for identity, each in orphans.items()
@@ -131,6 +133,21 @@ def _mark_purging(record: Record, orphans: Mapping[str, SecretState]) -> dict[st
         else each
         for identity, each in orphans.items()
     }
+
+
+def _unneeded_identities(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]:
+    """Yield the identities of orphaned secrets that neither data nor a restore point depends on."""
+    without_data = set(_purged_identities(record, orphans))
+    for identity in orphans:
+        application = identity.partition(".")[0]
+        is_purged = record.removed_backups.get(application) is RemovedState.PURGED
+        is_unused = identity in without_data or (is_purged and _opens_backups(identity))
+        if is_unused and not has_backups(record, application):
+            yield identity
+
+
+def _opens_backups(identity: str) -> bool:
+    return identity.partition(".")[2].startswith(PASSWORD_PREFIX)
 
 
 def _purged_identities(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]:
@@ -208,7 +225,10 @@ def _match_orphans(
     """
     assigned = {each.as_ for each in approved_secrets.record.assignments.values()}
     claimed, data = set(coming.values()), dict[str, str]()
+    without_data = set(_purged_identities(approved_secrets.record, state.orphans))
     for identity, each in state.orphans.items():
+        if identity in without_data or _opens_backups(identity):
+            continue  # kept only for the backups of its own identity (C3)
         if identity not in claimed and each.by is None and identity.partition(".")[0] not in assigned:
             data |= dict.fromkeys(each.was or (), identity)
     known_states = [

@@ -18,7 +18,9 @@ from msgspec.structs import replace
 from gitmesh.core.data.dataset import NodeConfirms, Purged
 from gitmesh.core.data.receipts import apply_receipts
 from gitmesh.core.data.record_format import orphan_at, read_datasets, read_orphan, write_datasets
+from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.data.transitions import advance
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
 
@@ -65,4 +67,9 @@ def apply_confirmations(record: Record, facts: Collection[str]) -> Record:
                 orphans[f"o{number}"] = orphan_at(id_, entry, name, before.former[0])
                 number += 1
     record = replace(record, assignments=assignments, orphans=orphans, purging=purging, next_orphan=number)
+    for id_, identity in backup_purges(record, RemovedState.PURGING).items():
+        if id_ in facts:
+            record = replace(
+                record, removed_backups={**record.removed_backups, identity: RemovedState.PURGED}
+            )
     return apply_receipts(record, facts)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.data.copy_commands import server_of
-from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec
+from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec, RemovedState
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
@@ -36,6 +36,9 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
     settings = replace(
         mesh.backup, schedule=in_zone(mesh.backup.schedule, mesh.timezone), exclude=(), schedules={}
     )
+    vault = node_of(resolution.holders.get("mesh-vault", ""))
+    states = resolution.record.removed_backups.items()
+    removed = {identity: state for identity, state in states if state is not RemovedState.PURGED}
     return {
         node: BackupSpec(
             settings=settings,
@@ -43,6 +46,7 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
             sets=sets[node],
             served=tuple(sorted(served[node], key=lambda each: each.password.partition("."))),
             uncovered=uncovered[node],
+            removed=removed if node == vault else {},
         )
         for node in mesh.nodes
     }

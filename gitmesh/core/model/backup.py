@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from enum import StrEnum
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -11,6 +12,8 @@ from msgspec.structs import replace
 CREDENTIAL = "backup-storage"
 """The handed secret that opens the storage: `USER:PASSWORD`, or an SSH private key for SFTP."""
 DAY = 86400
+BACKUP_PURGE_PREFIX = "backups."
+PASSWORD_PREFIX = "mesh-backup-"  # noqa: S105 - the start of a secret's name
 WHOLE = "."
 """The path that stands for all of a directory or bucket."""
 
@@ -91,6 +94,14 @@ class BackupSet(Struct, frozen=True, kw_only=True):
     """The application's own schedule, if it has one."""
 
 
+class RemovedState(StrEnum):
+    """The state of a removed application's backups."""
+
+    KEPT = "kept"
+    PURGING = "purging"
+    PURGED = "purged"
+
+
 class BackupSpec(Struct, frozen=True, kw_only=True):
     """A node's part in the mesh's backups. `credential` is the ID of the storage secret."""
 
@@ -102,6 +113,8 @@ class BackupSpec(Struct, frozen=True, kw_only=True):
     """The databases on this node that need a dump login."""
     uncovered: Mapping[str, str] = field(default_factory=dict)
     """Why data is in no backup, by requirement ID."""
+    removed: Mapping[str, RemovedState] = field(default_factory=dict)
+    """On the vault's node, the removed applications by identity."""
 
     def for_set(self, name: str) -> BackupSpec:
         """Return this declaration with the schedule that applies to the set `name`."""
@@ -225,6 +238,8 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     read_only: bool = False
     """Whether the last verification only read the repository, for lack of scratch space."""
     progress: BackupProgress | None = None
+    removed: str | None = None
+    """The last assignment ID of a removed application, which is reported under its identity."""
 
 
 class BackupReport(Struct, frozen=True):
@@ -237,3 +252,8 @@ class BackupReport(Struct, frozen=True):
 def dump_login(database: str) -> str:
     """Return the login that dumps `database`. No identity contains a hyphen, so the name is free."""
     return f"gitmesh-backup-{database}"
+
+
+def backup_purge_id(identity: str) -> str:
+    """Return the purges.yaml entry for an application's backups. Its file name cannot have an underscore."""
+    return BACKUP_PURGE_PREFIX + identity.replace("_", "-")

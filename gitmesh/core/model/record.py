@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.transfer import Transfer
@@ -195,6 +196,7 @@ class Record(Struct, frozen=True):
     - `transfers`, `next_transfer`: the open transfers by ID, and the number of the next one.
     - `restored`: by identity, the last restore request that was consumed.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
+    - `removed_backups`: the state of those identities that have no assignment (`core.data.removed_backups`).
     """
 
     assignments: Mapping[str, AssignmentRecord] = field(default_factory=dict)
@@ -212,6 +214,7 @@ class Record(Struct, frozen=True):
     transfers: Mapping[str, RecordedTransfer] = field(default_factory=dict)
     next_transfer: int = 1
     restored: Mapping[str, int] = field(default_factory=dict)
+    removed_backups: Mapping[str, RemovedState] = field(default_factory=dict)
 
     def transfers_of(self, identity: str) -> list[RecordedTransfer]:
         """Return an application's open transfer, if any, followed by its reversal."""

@@ -9,9 +9,11 @@ from msgspec.structs import replace
 
 from gitmesh.core.data.marker import marker_of
 from gitmesh.core.data.orphans import describe_orphan, purge_warning
+from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.data.renames import apply_node_renames
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,
@@ -488,6 +490,9 @@ def _data_steps(
         orphan = after.purging[id_]
         warning = filter(None, [purge_warning(after, orphan)])
         yield Step(Verb.PURGE_DATA, describe_orphan(orphan), (f"orphan {id_}", *warning))
+    for id_, identity in backup_purges(after, RemovedState.PURGING).items():
+        if before.removed_backups.get(identity) is RemovedState.KEPT:
+            yield Step(Verb.PURGE_DATA, f"all backups of {identity}", (f"request {id_}",))
     renamed = _moved_assignments(before, after)
     names = {new_id: old_id for old_id, new_id in renamed.items()}
     reclaimed = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}

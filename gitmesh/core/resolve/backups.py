@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import CREDENTIAL
+from gitmesh.core.model.backup import CREDENTIAL, PASSWORD_PREFIX
 from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh, Provision
@@ -66,7 +66,7 @@ def next_generations(mesh: Mesh, before: Record, record: Record) -> Mapping[str,
 def password_ids(record: Record, id_: str) -> tuple[str, ...]:
     """Return the secret ID of each generation's repository password, oldest first."""
     count = len(record.backups.get(record.of(id_).as_, ()))
-    return tuple(f"{id_}.mesh-backup-{generation}" for generation in range(1, count + 1))
+    return tuple(f"{id_}.{PASSWORD_PREFIX}{generation}" for generation in range(1, count + 1))
 
 
 def dump_password_id(record: Record, id_: str, requirement: str) -> str:
@@ -75,7 +75,7 @@ def dump_password_id(record: Record, id_: str, requirement: str) -> str:
 
 
 def is_backup_password(secret: str) -> bool:
-    return secret.partition(".")[2].startswith(("mesh-backup-", "mesh-dump-"))
+    return secret.partition(".")[2].startswith((PASSWORD_PREFIX, "mesh-dump-"))
 
 
 def credential_id(node: str) -> str:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gitmesh.core.data.orphans import ReclaimedOrphan, describe_orphan, orphans_of, reclaim_settings
+from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.data.unassigned import is_same_path, was_at_other_provider
+from gitmesh.core.model.backup import BACKUP_PURGE_PREFIX, RemovedState
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
@@ -23,8 +25,9 @@ def check_orphans(
             yield _fresh_on_orphan_refusal(mesh, id_, each)
         elif id_ not in mesh.purges and _belongs_to_other_identity(after.assignments[each.assignment], each):
             yield _occupied_target_refusal(mesh, id_, each, after.assignments[each.assignment].as_)
+    backups = backup_purges(after, RemovedState.PURGING, RemovedState.PURGED)
     for number, id_ in enumerate(mesh.purges):
-        if id_ not in after.purging:
+        if id_ not in after.purging and id_ not in backups:
             yield _purge_refusal(At("purges.yaml", (number,)), id_, reclaimed.get(id_), before.orphans)
 
 
@@ -132,6 +135,11 @@ def _purge_refusal(
     if reclaimed is not None:
         why = (
             f"{describe_orphan(reclaimed.orphan)} is in use by {reclaimed.assignment}.{reclaimed.requirement}"
+        )
+    elif id_.startswith(BACKUP_PURGE_PREFIX):
+        why = (
+            "purging backups needs an application that an earlier deployment removed, "
+            "`backup` in mesh.yaml, and the formats of gitmesh 0.4.0"
         )
     else:
         known = ", ".join(f"`{each}`" for each in sorted(orphans, key=orphan_order))

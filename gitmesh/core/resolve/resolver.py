@@ -19,6 +19,7 @@ from gitmesh.core.data.orphans import (
     with_purged,
 )
 from gitmesh.core.data.receipts import drop_dead_transfers
+from gitmesh.core.data.removed_backups import next_removed_backups
 from gitmesh.core.data.renames import apply_node_renames, follow_moves, successors
 from gitmesh.core.data.requirements import is_fixed_secret
 from gitmesh.core.data.unassigned import (
@@ -437,4 +438,5 @@ def _next_record(
     decided = decide_transfers(mesh, stored, before, current)
     record, reclaimed = update_orphans(mesh, before, decided.record, orphans_in_transit(stored, names))
     record = with_stamps(mesh, baseline, with_purged(mesh, before, record), reclaimed)
+    record = replace(record, removed_backups=next_removed_backups(mesh, recorded, record))
     return replace(decided, record=record), reclaimed
