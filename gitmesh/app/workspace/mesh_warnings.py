@@ -21,6 +21,7 @@ from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
+from gitmesh.core.resolve.backup_checks import backup_warnings
 from gitmesh.core.resolve.checks import unread_handed_warnings
 from gitmesh.core.resolve.grants import name_server_warnings, public_address_warnings, unsafe_place_warnings
 from gitmesh.core.resolve.mass_removal import removed_node_warnings
@@ -40,6 +41,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     names, own = {mesh.name, *mesh.nodes}, mesh_specific_names(mesh)
     found = [*public_address_warnings(mesh), *unsafe_place_warnings(mesh), *name_server_warnings(mesh)]
     found += leftover_port_warnings(mesh)
+    found += backup_warnings(mesh)
     found += podman_proxy_warnings(mesh)
     found += removed_node_warnings(mesh, checkout.record)
     found += left_data_warnings(mesh, checkout.record)

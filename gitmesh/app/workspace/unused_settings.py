@@ -8,6 +8,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
+from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.registries import registry_hosts
 from gitmesh.core.resolve.resolver import Resolution
@@ -71,6 +72,10 @@ def _inapplicable_settings(resolution: Resolution, now: int) -> Iterator[_Findin
                 f"{node.pause.until} is in the past, so `{node.name}` is not paused",
                 Fix("set a later time, or remove the pause", f"gitmesh node resume {node.name}"),
             )
+    for module in mesh.modules.values():
+        for job in module.jobs.values():
+            if misreading := misread_time_list(job.schedule):
+                yield job.at.child("at").of_value(), misreading, Fix(TIME_LIST_HINT)
     for each in mesh.assignments.values():
         for index, grant in enumerate(each.grants):
             if grant not in possible_grants(mesh.modules[each.module]):

@@ -15,6 +15,7 @@ SHORTHANDS = (
     "minutely", "hourly", "daily", "weekly", "monthly", "quarterly", "semiannually", "yearly", "annually",
 )  # fmt: skip
 SCHEDULE_HINT = "use `init`, `every 5m`, `daily`, or a calendar expression such as `Mon..Fri *-*-* 02:30`"
+TIME_LIST_HINT = "list the hours before the colon: `02,14:00` runs at 02:00 and 14:00"
 
 _EVERY = re.compile(r"every [1-9][0-9]{0,8}[smhdw]", re.ASCII)
 _DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -72,6 +73,15 @@ def schedule_problem(text: str) -> str | None:
     fault = _calendar_fault(text)
     near = fault and closest_match(text.lower(), ("init", *SHORTHANDS), 0.75)
     return f"unknown schedule; did you mean `{near}`?" if near else fault
+
+
+def misread_time_list(text: str) -> str | None:
+    """Return how systemd reads a valid schedule that looks like two times of day, such as `02:00,14:00`."""
+    match = re.search(r"(?<!\S)(\d+):(\d+),([01]?\d|2[0-3]):\d+", text)
+    if match is None:
+        return None
+    hour, first, second = map(int, match.groups())
+    return f"`{match[0]}` lists minutes, so it runs at {hour:02}:{first:02} and {hour:02}:{second:02}"
 
 
 def _calendar_fault(text: str) -> str | None:

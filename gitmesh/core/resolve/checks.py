@@ -15,6 +15,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.assignment_schema import is_handed
+from gitmesh.core.resolve.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
 from gitmesh.core.resolve.bucket_switches import check_bucket_switches
 from gitmesh.core.resolve.edge_certificates import check_edge_certificates
@@ -218,6 +219,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_identities,
     # Limits of the nodes' release, and permissions.
     check_newer_keys,
+    check_backup_exclusions,
     check_grants,
     check_addresses,
     # Prerequisites for starting.

@@ -273,15 +273,9 @@ def _check_backup(backup: BackupSettings, contents: CommitContents) -> Iterator[
     if backup.url.startswith("sftp:") and not backup.host_key:
         scan = Fix("fetch the server's key", f"gitmesh backup enable {backup.url}")
         yield _mesh_refusal("SFTP storage needs `host-key`", at, scan)
-    schedule, zone = at.child("schedule").of_value(), zone_of(backup.schedule)
-    if (
-        problem := "`init` does not repeat"
-        if backup.schedule == "init"
-        else schedule_problem(backup.schedule)
-    ):
-        yield _mesh_refusal(problem, schedule, "use a schedule such as `02:00`, `Sun 04:30` or `every 6h`")
-    elif zone and zone not in time_zones():
-        yield _mesh_refusal(f"unknown time zone `{zone}`", schedule, suggest_time_zone(zone))
+    yield from _check_backup_schedule(backup.schedule, at.child("schedule").of_value())
+    for name, schedule in backup.schedules.items():
+        yield from _check_backup_schedule(schedule, at.child("schedules", name).of_value())
     for index, entry in enumerate(backup.exclude):
         owner, _, requirement = entry.partition("/")[0].partition(".")
         name, place = module_of(owner), at.child("exclude", index)
@@ -294,6 +288,14 @@ def _check_backup(backup: BackupSettings, contents: CommitContents) -> Iterator[
             yield _mesh_refusal(
                 f"{name} has no requirement `{requirement}`", place, fix, code=Code.KEY_UNKNOWN
             )
+
+
+def _check_backup_schedule(schedule: str, at: At) -> Iterator[Refusal]:
+    problem = "`init` does not repeat" if schedule == "init" else schedule_problem(schedule)
+    if problem:
+        yield _mesh_refusal(problem, at, "use a schedule such as `02:00`, `Sun 04:30` or `every 6h`")
+    elif (zone := zone_of(schedule)) and zone not in time_zones():
+        yield _mesh_refusal(f"unknown time zone `{zone}`", at, suggest_time_zone(zone))
 
 
 def _check_rollout(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:

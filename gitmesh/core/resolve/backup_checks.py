@@ -1,0 +1,70 @@
+"""Find backup exclusions and schedules that cannot work as intended."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from gitmesh.core.definition.checker import suggest
+from gitmesh.core.model.format_versions import V0_4, can_read
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal
+from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
+from gitmesh.core.resolve.backups import is_application, is_dumped
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
+
+_SECTION = At("mesh.yaml", ("backup",))
+_MEMBER = r"(?:\\[^/]|[^\\\]/-])"
+_PATTERN = rf"(?:\\[^/]|[^\\\[]|\[\^?+(?:{_MEMBER}(?:-{_MEMBER})?)+\])*"
+"""The syntax of Go's `filepath.Match`, which restic applies to each component of a path."""
+
+
+def check_backup_exclusions(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse unusable patterns. Meshes in older formats must keep deploying, so they get a warning."""
+    if can_read(draft.key_gate.formats, V0_4):
+        yield from _unusable_exclusions(draft.mesh)
+
+
+def backup_warnings(mesh: Mesh) -> Iterator[Refusal]:
+    """Yield warnings for unusable exclusions, and for schedules that are misread or apply to nothing."""
+    if mesh.backup is None:
+        return
+    yield from _unusable_exclusions(mesh)
+    yield from _time_list_warnings(mesh.backup.schedule, _SECTION.child("schedule"))
+    applications: set[str] = set()
+    for each in mesh.assignments.values():
+        is_server = any(map(is_dumped, mesh.modules[each.module].provides.values()))
+        if is_application(mesh, each.id) and not is_server:
+            applications |= {each.id, each.module}
+    for name, schedule in mesh.backup.schedules.items():
+        at = _SECTION.child("schedules", name)
+        yield from _time_list_warnings(schedule, at)
+        if name not in applications:
+            message = f"`{name}` is not an application with scheduled backups"
+            fix = suggest(name, sorted(applications), "application")
+            yield Refusal(Code.SETTING_UNUSED, at.file, message, at, answers=(fix,))
+
+
+def _time_list_warnings(schedule: str, at: At) -> Iterator[Refusal]:
+    if message := misread_time_list(schedule):
+        yield Refusal(Code.SETTING_UNUSED, at.file, message, at.of_value(), answers=(Fix(TIME_LIST_HINT),))
+
+
+def _unusable_exclusions(mesh: Mesh) -> Iterator[Refusal]:
+    for index, entry in enumerate(mesh.backup.exclude if mesh.backup else ()):
+        data, _, pattern = entry.partition("/")
+        owner, _, name = data.partition(".")
+        module = mesh.modules.get(module_of(owner))
+        if not pattern or module is None or name not in module.requires:
+            continue
+        if module.requires[name].contract != "directory":
+            message = f"{data} is not a directory, so a pattern excludes nothing from it"
+            fix = f"remove this entry, or write `{data}` to exclude all of its data"
+        elif not re.fullmatch(_PATTERN, pattern):
+            message = f"this pattern is malformed, so every backup of {owner} would fail"
+            fix = r"write a character class as `[a-z]`, a literal `[` as `\[`, and a backslash as `\\`"
+        else:
+            continue
+        at = _SECTION.child("exclude", index)
+        yield Refusal(Code.SCHEMA, at.file, message, at, answers=(Fix(fix),))

@@ -1,0 +1,68 @@
+"""The `backup` section of mesh.yaml: schedules, amounts and exclusions."""
+
+import pytest
+
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.resolve.backup_checks import backup_warnings
+from gitmesh.core.resolve.resolver import Resolution
+from tests.core.commit_sequence import MESH, declared, resolve_next
+
+
+def resolve_with(setting: str, release: str = V0_4) -> tuple[Resolution, set[Code]]:
+    section = f"timezone: Asia/Tokyo\nbackup:\n  url: s3:s3.example.org/bucket\n  {setting}\n"
+    found, codes = resolve_next(EMPTY, {"mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release) + section})
+    return found, codes - {Code.HANDED_MISSING}
+
+
+@pytest.mark.parametrize(
+    "setting",
+    ["schedules: {app: hourly}", "bandwidth: 2MB/s", "verify-budget: 1GB", "s3-region: a", "s3-lookup: dns"],
+)
+def test_setting_needs_its_format(setting):
+    assert resolve_with(setting, V0_3)[1] == {Code.RELEASE_NEEDED}
+    assert resolve_with(setting)[1] == set()
+
+
+@pytest.mark.parametrize("schedules", ["{app: hourly}", "{app@athens: hourly, app: weekly}"])
+def test_most_specific_schedule_reaches_the_node(schedules):
+    spec = declared(resolve_with(f"schedules: {schedules}")[0]).backup
+    assert spec.for_set("app@athens").settings.schedule == "hourly Asia/Tokyo"
+    assert spec.for_set("mesh").settings.schedule == "02:00 Asia/Tokyo"
+
+
+@pytest.mark.parametrize(
+    ("rate", "expected"), [("20Mbit/s", 2_500_000), ("800 kbps", 100_000), ("1.5MiB/s", 3 << 19)]
+)
+def test_bandwidth_distinguishes_bits_from_bytes(rate, expected):
+    assert resolve_with(f"bandwidth: {rate}")[0].mesh.backup.bytes_per_second == expected
+
+
+@pytest.mark.parametrize("schedule", ["init", "'25:00'", "hourly Asia/Nowhere"])
+def test_invalid_schedule_of_an_application_is_refused(schedule):
+    assert resolve_with(f"schedules: {{app: {schedule}}}")[1] == {Code.SCHEMA}
+
+
+@pytest.mark.parametrize("entry", ["data/[a", "data/[a/b]", "data/[]", "data/[a-]", "data/a\\", "database/t"])
+def test_unusable_exclusion_is_refused_but_an_older_mesh_still_deploys(entry):
+    setting = f"exclude: ['app.{entry}']"
+    assert resolve_with(setting)[1] == {Code.SCHEMA}
+    older, codes = resolve_with(setting, V0_3)
+    assert not codes and [each.code for each in backup_warnings(older.mesh)] == [Code.SCHEMA]
+
+
+@pytest.mark.parametrize(
+    ("setting", "warnings"),
+    [
+        ("schedule: '02:00,14:00'", 1),
+        ("schedules: {app: 'Mon 2:30,14:00 UTC'}", 1),
+        ("schedules: {ap: hourly, app@sparta: hourly, postgres: hourly}", 3),
+        ("schedules: {app: '02,14:00', app@athens: '02:00,30:00'}", 0),
+        (r"exclude: ['app.data/**/[^a-c]*.log', 'app.data/\[a]', app.database]", 0),
+    ],
+)
+def test_misleading_settings_get_a_warning(setting, warnings):
+    found, codes = resolve_with(setting)
+    assert not codes
+    assert [each.code for each in backup_warnings(found.mesh)] == [Code.SETTING_UNUSED] * warnings
