@@ -231,4 +231,4 @@ def test_recovery_key_opens_the_mesh_backup_of_a_release(release: str, tmp_path:
         git(tmp_path, "clone", "-q", "--mirror", BUNDLE, clone.name)
         assert git(clone, "rev-parse", "main") == git(world.bare, "rev-parse", "main")
         secrets = read_files(clone, git(clone, "rev-parse", BACKUP))
-        assert reader.newest_point(secrets, open_mesh(world.mesh).record, "gitea@athens")
+        assert any(reader.points(secrets, open_mesh(world.mesh).record, "gitea@athens"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import tempfile
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -102,8 +102,8 @@ class BackupReader(Struct, frozen=True):
             fsops.write(bundle, (folder / BUNDLE).read_bytes())
         return manifest
 
-    def newest_point(self, store: Mapping[str, bytes], record: Record, id_: str) -> Point | None:
-        """Return the application's newest point, using the passwords in the vault's backup `store`."""
+    def points(self, store: Mapping[str, bytes], record: Record, id_: str) -> Iterator[Point]:
+        """Yield the application's points, newest first, using the passwords in the vault's backup `store`."""
         node = id_.partition("@")[2]
         blob = store.get(f"store/{node}.json")
         secrets = Store(Path(), self.recovery_key, ()).open(node, blob) if blob else {}
@@ -111,8 +111,8 @@ class BackupReader(Struct, frozen=True):
             for stored in secrets.get(secret, {}).values():
                 repository = repository_of(self.storage, record.of(id_).as_, generation, stored.value)
                 if points := list_points(self._open(repository), generation):
-                    return points[-1]
-        return None
+                    yield from reversed(points)
+                    break
 
     def _open(self, repository: Repository) -> Repository:
         if self.host is None:

@@ -33,6 +33,7 @@ from gitmesh.app.nodes.shell_steps import StepCallback, run_steps
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
 from gitmesh.app.recover.old_nodes import is_gone
+from gitmesh.app.recover.point_choice import FallbackConsent, choose_point
 from gitmesh.app.recover.roles import CONTROLLER, GIT
 from gitmesh.app.start import check_formats
 from gitmesh.app.workspace.arguments import check_node_exists
@@ -65,6 +66,7 @@ class RecoverOptions(Struct, frozen=True, kw_only=True):
     address: str | None = None
     folder: Path | None = None
     root_sha256: str = ""
+    consent: FallbackConsent = lambda *_: False
 
     def __post_init__(self) -> None:
         if self.host == HERE:
@@ -242,7 +244,10 @@ def _plan(
     unverified = tuple(name for name in (*lost, node) if not is_gone(checkout, name, options.host))
     store = read_files(checkout.folder / ".git", OperatorClone(checkout.folder).git("rev-parse", BACKUP))
     services = plan_lost_services(
-        checkout, node, lost, lambda id_: reader.newest_point(store, checkout.record, id_)
+        checkout,
+        node,
+        lost,
+        lambda id_: choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent),
     )
     added = []
     if hosts_git and CONTROLLER not in resolution.holders:  # a replaced node treats even new data as lost

@@ -22,6 +22,7 @@ from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.app.recover.plan import RecoveryPlan
+    from gitmesh.core.model.backup import Point
 
 _KEY_FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -63,6 +64,11 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     default="",
     help="The first trust root's digest, if your key never signed a trust root.",
 )
+@click.option(
+    "--allow-fallback/--no-fallback",
+    default=None,
+    help="Accept or skip restore points that may be inconsistent. Default: ask.",
+)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @wait_option("the restored services to run", default=120)
 @click.option(
@@ -70,7 +76,13 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
 )
 @format_option
 def recover(
-    storage_key: Path | None, host_key: str | None, yes: bool, wait: int, form: str, **settings: Any
+    storage_key: Path | None,
+    host_key: str | None,
+    allow_fallback: bool | None,
+    yes: bool,
+    wait: int,
+    form: str,
+    **settings: Any,
 ) -> None:
     """Rebuild a lost mesh from its backups.
 
@@ -87,8 +99,16 @@ def recover(
     from gitmesh.app.recover.plan import RecoverOptions, find_unfinished, prepare_recovery
     from gitmesh.app.recover.stages import MeshRecovery
     from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.cli.output.fallback_consent import ask_for_fallback
     from gitmesh.cli.output.node_setup import offer_ufw_rules, print_step
     from gitmesh.host.backup.restic import BackupStorage
+
+    def consent(id_: str, point: Point, consistent: Point | None) -> bool:
+        if allow_fallback is not None:
+            return allow_fallback
+        return ask_for_fallback(
+            id_, point, consistent, options="pass --allow-fallback or --no-fallback", yes=yes
+        )
 
     def review(folder: Path, plan: RecoveryPlan) -> None:
         click.echo("\n".join(map(safe, _describe(folder, plan))))
@@ -100,7 +120,7 @@ def recover(
             raise CommandError("nothing was recovered")
 
     with report_errors_as(form), redirect_stdout(sys.stderr) if form == "json" else nullcontext():
-        options = RecoverOptions(**settings)
+        options = RecoverOptions(consent=consent, **settings)
         check_storage_url(url := options.url)
         if not (started := find_unfinished(options)):
             credential = read_credential(url, storage_key, prompt_for_secret if is_interactive() else None)
@@ -137,6 +157,7 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
         actions = {
             f"moves to {plan.node}": each.target != each.id,
             f"returns to {in_utc(each.point.time if each.point else 0)}": each.point,
+            "uses a fallback point": each.point and each.point.fallback,
             f"starts with empty {', '.join(each.fresh)}": each.fresh,
             f"has NO BACKUP of {', '.join(each.missing)}": each.missing,
             "needs another machine": each.stranded,

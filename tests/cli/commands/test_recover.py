@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.nodes import access
@@ -17,6 +18,7 @@ from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
 from gitmesh.app.recover.old_nodes import is_gone
 from gitmesh.app.recover.plan import RecoverOptions, _clone_backup, _plan
+from gitmesh.app.recover.point_choice import choose_point
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import Point
@@ -87,7 +89,7 @@ def test_backups_follow_changes_and_contain_no_private_key(
     assert git(tmp_path / "clone", "rev-parse", "main", BACKUP) == git(
         notes.bare, "rev-parse", "main", BACKUP
     )
-    assert reader.newest_point(notes.files(BACKUP), open_mesh(notes.mesh).record, APP)
+    assert any(reader.points(notes.files(BACKUP), open_mesh(notes.mesh).record, APP))
 
     (password,) = unseal_passwords(sealed := password_repository(storage), key, [])
     own = value_in_use(notes.root("delphi"), notes.files("refs/gitmesh/node/delphi"), f"{APP}.mesh-backup-1")
@@ -204,6 +206,44 @@ def test_yes_confirms_an_unverified_node_with_a_warning(
     options = [f"--key={unread}", f"--recovery-key={unread}", "--address=10.0.0.1", "--yes"]
     done = CliRunner().invoke(cli, ["recover", URL, "root@new.invalid", *options])
     assert done.exit_code == 0 and "delphi" in done.stderr, done.output
+
+
+def test_data_that_a_restore_replaced_is_not_recovered(world: World) -> None:
+    def chosen(*points: Point) -> Point | None:
+        return choose_point(open_mesh(world.mesh), "gitea@athens", iter(points), lambda *_: False)
+
+    def request(number: int, *only: str) -> None:
+        entry = {"point": good.id, "request": number, "only": list(only)}
+        world.edit("assignments/athens/gitea.yaml", ["restore"], entry)
+        deploy(world)
+
+    good, rejected, later = (Point(generation=1, time=at, id=f"a{at:07}"[:8]) for at in (1, 2, 2**33))
+    backup(world, "enable", URL, "--wait=0", "--no-check")
+    assert chosen(rejected, good) == rejected
+    request(1, "data", "config", "database")
+    assert chosen(rejected, good) == good
+    assert chosen(later, rejected, good) == later
+    assert chosen(replace(later, fallback=True), rejected, good) == good
+    assert chosen(rejected) == rejected
+    request(2, "config")
+    assert chosen(rejected, good) == rejected
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    assert chosen(rejected, good) == rejected
+
+
+def test_yes_is_no_consent_to_a_fallback_point(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def prepare(options, *_) -> None:
+        chosen.append(choose_point(open_mesh(world.mesh), "gitea@athens", iter(points), options.consent))
+        raise SystemExit(0)
+
+    points = [Point(generation=1, time=2, id="bbbb2222", fallback=True), Point(generation=1, time=1, id="a")]
+    chosen, unread = [], world.mesh / "mesh.yaml"
+    monkeypatch.setattr("gitmesh.app.recover.plan.prepare_recovery", prepare)
+    monkeypatch.setattr("gitmesh.app.backup.storage.read_credential", lambda *_: Secret(""))
+    command = ["recover", URL, "root@new.invalid", f"--key={unread}", f"--recovery-key={unread}"]
+    for option, code in {"--yes": 2, "--allow-fallback": 0, "--no-fallback": 0}.items():
+        assert CliRunner().invoke(cli, [*command, option], input="y\n").exit_code == code
+    assert chosen == points
 
 
 def private_keys(folder: Path) -> dict[Path, set[bytes]]:

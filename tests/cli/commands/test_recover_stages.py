@@ -63,7 +63,7 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(ShellStep, "run", run)
     monkeypatch.setattr(FirstMachine, "origin", open_mesh(world.mesh).mesh.origin)
     monkeypatch.setattr(planning, "is_gone", lambda *_: True)
-    monkeypatch.setattr(BackupReader, "newest_point", lambda *_: Point(generation=1, time=1, id="12345678"))
+    monkeypatch.setattr(BackupReader, "points", lambda *_: iter([Point(generation=1, time=1, id="12345678")]))
     monkeypatch.setattr(BackupJob, "due_times", lambda _: {})
     monkeypatch.setattr(remote_enrol, "_check_reaches_origin", lambda *_: None)
     monkeypatch.setattr(remote_enrol, "install_if_missing", lambda *_: None)
