@@ -46,7 +46,8 @@ def target_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
     end = context.part.target
     match end.kind:
         case Storage.DIRECTORY:
-            return DirectoryTarget(context, bundle.declaration)
+            applied = node.applied_declaration(context.transfer.writer)
+            return DirectoryTarget(context, bundle.declaration, applied)
         case Storage.DATABASE:
             return DatabaseTarget(context, _database(bundle, context, end))
         case Storage.BUCKET:

@@ -82,10 +82,11 @@ class _StagedDirectory(Struct, frozen=True):
 
 
 class DirectoryTarget(Struct, frozen=True):
-    """A directory of `declaration` that receives data."""
+    """A directory of `declaration` that receives data. `applied` is as in `DirectorySource`."""
 
     context: PartContext
     declaration: Declaration
+    applied: Declaration | None = None
 
     @property
     def _location(self) -> str:
@@ -171,9 +172,13 @@ class DirectoryTarget(Struct, frozen=True):
         root, location, (marker, subs) = self.context.root, self._location, self._declared()
         found, entries = marker_in(root, location), _data_entries(root, location)
         source, shown = self.context.part.source, root.shown(location)
-        is_own = replace(found, begun=marker.begun) == marker if found else not source.is_live
+        # A restore may replace data that lost its marker, but not what it finds at a new path.
+        is_in_use = self.applied is not None and location in expectations(self.applied)
+        is_own = replace(found, begun=marker.begun) == marker if found else is_in_use and not source.is_live
         if entries and not is_own and (found or holds_anything(root, location, subs)):
-            raise TransferError(f"{shown} holds other data; move that data away, or revert the commit")
+            raise TransferError(
+                f"{shown} holds other data; move that data away, or revert the commit and use an empty folder"
+            )
         is_local = (
             source.is_live and source.node == self.declaration.node and source != self.context.part.target
         )
