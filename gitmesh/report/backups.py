@@ -68,6 +68,7 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
     if missing := [name for name in sets if name not in saved and name not in moving]:
         yield f"no backup yet: {join_with_and(missing)}"
+    yield from _fallback_lines(report.sets, status.now)
     yield from progress_lines(report.sets)
     yield from _uncovered_lines(report)
 
@@ -80,14 +81,14 @@ def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator
         due = in_utc(max(each.due, now)) if each.due else "not scheduled"
         rows.append((name, format_ago(last, now), size, str(len(each.points)), _verification(each, now), due))
     yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
-    for line in (*progress_lines(report.sets), *_uncovered_lines(report)):
+    for line in (*_fallback_lines(report.sets, now), *progress_lines(report.sets), *_uncovered_lines(report)):
         yield from screen.wrap(line, indent=2)
 
 
 def point_table(sets: Mapping[str, BackupStatus], screen: Screen = PIPE) -> Iterator[str]:
     """Yield a row for each restore point, oldest first."""
     rows = [
-        (name, each.id, in_utc(each.time), format_size(each.size), each.reason, each.commit[:12])
+        (name, each.id, in_utc(each.time), format_size(each.size), _reason(each), each.commit[:12])
         for name, status in sets.items()
         for each in status.points
     ]
@@ -108,6 +109,20 @@ def describe_progress(name: str, progress: BackupProgress) -> str:
 
 def progress_lines(sets: Mapping[str, BackupStatus]) -> Iterator[str]:
     return (describe_progress(name, each.progress) for name, each in sets.items() if each.progress)
+
+
+def _reason(point: Point) -> str:
+    return f"{point.reason} (fallback)" if point.fallback else point.reason
+
+
+def _fallback_lines(sets: Mapping[str, BackupStatus], now: int) -> Iterator[str]:
+    for name, status in sets.items():
+        if status.points and status.points[-1].fallback:
+            consistent = max((each.time for each in status.points if not each.fallback), default=0)
+            yield (
+                f"fallback point: the last backup of {name} may be inconsistent (last consistent point: "
+                f"{format_ago(consistent, now)}); raise `backup.max-pause` in mesh.yaml"
+            )
 
 
 def _uncovered_lines(report: BackupReport) -> Iterator[str]:

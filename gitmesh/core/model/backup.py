@@ -156,7 +156,7 @@ class SavedBucket(Struct, frozen=True):
 
 
 class PartSize(Struct, frozen=True, order=True):
-    """The restored bytes of the requirement `name`, and its number of regular files or objects."""
+    """The restored bytes of the requirement `name`, and its number of regular files."""
 
     name: str
     size: int
@@ -214,7 +214,7 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
     reason: str = "schedule"
     commit: str = ""
     needs: tuple[str, ...] = ()
-    """The point's snapshots besides `id` and `files`. Reports omit them."""
+    """The point's snapshots besides `id` and `files`."""
     parts: tuple[PartSize, ...] = ()
     fallback: bool = False
     """Whether data that needs a pause was saved without one, so that it may be inconsistent."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -98,10 +98,16 @@ def _tagged(snapshot: Json, name: str) -> list[str]:
 def retained_points(points: Iterable[Point], keep: Retention) -> set[Point]:
     """Return the newest point of each recent day, week and month that has one, as `restic forget` does.
 
-    Manual and upgrade points are also kept for `keep.daily` days, or the same day's next point would replace
-    them. Age counts from the newest point, so nothing expires while backups fail.
+    Unscheduled points are also kept for `keep.daily` days, or the same day's next point would replace
+    them. Age counts from the newest point, so nothing expires while backups fail. Likewise, a fallback
+    point never displaces a consistent one.
     """
     newest_first = sorted(points, reverse=True)
+    consistent = [each for each in newest_first if not each.fallback]
+    return _select_by_age(newest_first, keep) | _select_by_age(consistent, keep)
+
+
+def _select_by_age(newest_first: Sequence[Point], keep: Retention) -> set[Point]:
     kept = {
         each
         for each in newest_first
@@ -177,13 +183,17 @@ def restored_path(folder: Path, path: str) -> Path:
     return found
 
 
-def walk(folders: Iterable[Path]) -> Iterable[os.DirEntry[str]]:
+def walk(
+    folders: Iterable[Path], skip: Callable[[str], bool] = lambda _: False
+) -> Iterable[os.DirEntry[str]]:
     """Yield every entry below `folders` without following links, in memory that grows only with depth."""
     for folder in folders:
         stack = [os.scandir(folder)]
         while stack:
             if (entry := next(stack[-1], None)) is None:
                 stack.pop()
+                continue
+            if skip(entry.path):
                 continue
             yield entry
             if entry.is_dir(follow_symlinks=False):

@@ -67,6 +67,10 @@ class SetState(Struct, kw_only=True):
     progress: BackupProgress | None = None
     upgrade: str = ""
     upgrade_until: int = 0
+    scanned: int = 0
+    """When a backup, successful or not, last looked for modified files."""
+    next_pause: int = 0
+    """After a pause that took too long, the time before which only an operator's backup pauses again."""
 
 
 def scratch_of(identity: str) -> str:

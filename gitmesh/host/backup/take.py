@@ -1,34 +1,34 @@
-"""Take one restore point: directories, databases, buckets and keys as they were at one instant.
+"""Take one restore point of an application's directories, databases, buckets and keys.
 
-Directories and buckets are saved while the application runs, and again during a short pause in which the
-dumps take their snapshots. Only the last snapshot, which holds the manifest, makes a restore point.
+A short pause fixes the point's instant: the dumps take their snapshots, and recent changes are saved. Data
+marked `backup-live` is read afterwards, so it includes the files that the dumps refer to. Only the last
+snapshot, which holds the manifest, makes a restore point.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing
 from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import DumpSpec, Manifest, Point, SavedDump
+from gitmesh.core.model.backup import DumpSpec, Manifest, PartSize, Point, SavedBucket, SavedDump
 from gitmesh.core.model.codec import encode_document
 from gitmesh.fsops import RootDir
-from gitmesh.host.backup.dumps import inspect_source, spare_bytes, start_dump
-from gitmesh.host.backup.points import MANIFEST, point_tags, walk
-from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved, literal_pattern
+from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
+from gitmesh.host.backup.dumps import RunningDump, inspect_source, spare_bytes, start_dump
+from gitmesh.host.backup.points import MANIFEST, point_tags
+from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import KEY_SPOOL, SCRATCH
-from gitmesh.host.node.programs import run
 from gitmesh.trust.secret import Secret
 
-_TRANSFER_FOLDERS = (".gitmesh.staging-*", ".gitmesh.replaced-*")
-_TIMESTAMP_SLACK_SECONDS = 2
-"""File systems round timestamps down."""
+MAX_LAG_SECONDS = 3600
+"""If the uploads after the dumps take longer, as the first one may, the point is taken again."""
+_MAX_ROUNDS = 3
 
 
 class PointRequest(Struct, frozen=True, kw_only=True):
@@ -40,133 +40,190 @@ class PointRequest(Struct, frozen=True, kw_only=True):
     databases: Mapping[str, tuple[DumpSpec, Secret]]
     keys: Mapping[str, Secret]
     previous: int
-    """When the previous point's backup started, or 0."""
+    """When the unmarked files were last scanned, or 0. `on_scan` receives the next such time."""
+    on_scan: Callable[[int], None] = lambda _: None
     pause: Callable[[], AbstractContextManager[object]]
     max_pause: int
     in_containers: bool
+    scratch: str = SCRATCH
+    key_spool: str = KEY_SPOOL
+    extended: bool = False
+    """Whether the mesh has format 0.4.0, which part sizes and the following fields need."""
+    live: Mapping[str, tuple[str, ...]] = {}
+    may_pause: bool = True
+    on_overrun: Callable[[], None] = lambda: None
+    """Called as soon as a pause has exceeded `max_pause`."""
 
 
 def take_point(root: RootDir, repository: Repository, request: PointRequest) -> Point:
-    """Save and return a restore point. The caller empties `SCRATCH` and `KEY_SPOOL` afterwards.
+    """Save and return a restore point. The caller empties `scratch` and `key_spool` afterwards.
 
     Raises `BackupError`, `ContainerError` and `OSError`.
     """
-    scratch = Path(root.shown(SCRATCH)).absolute()
-    folders = [Path(each) for each in request.manifest.directories.values()]
-    databases = {name: each for name, each in request.databases.items() if each[0].engine != "s3"}
-    facts = {name: inspect_source(*each) for name, each in databases.items()}
-    with ExitStack() as stack:
-        buckets = {}
-        for name in sorted(request.databases.keys() - databases.keys()):
-            from gitmesh.host.backup.buckets import BucketDump  # load the client only if needed
+    started, scratch = time.monotonic(), Path(root.shown(request.scratch)).absolute()
+    for number in range(1, _MAX_ROUNDS + 1):
+        with ExitStack() as stack:
+            current = _Round(repository, request, scratch, stack)
+            current.prepare()
+            minutes_late = int(time.monotonic() - started) // 60
+            fallback = not current.capture()
+            dumps = current.finish_dumps()
+            dumped = time.monotonic()
+            manifest = current.upload(dumps, fallback=fallback)
+        if time.monotonic() - dumped < MAX_LAG_SECONDS or number == _MAX_ROUNDS:
+            break
+        request = replace(request, may_pause=not fallback, previous=current.files.scanned)
+        root.remove_tree(request.scratch)
+        root.make_directory(request.scratch, 0o700)
+    point = replace(request.point, time=request.point.time + 60 * minutes_late)
+    return _save_manifest(root, repository, replace(request, manifest=manifest, point=point))
 
-            bucket = BucketDump(*request.databases[name], scratch / f"{name}.zip")
-            buckets[name] = stack.enter_context(closing(bucket))
+
+class _Round:
+    """One pass over all data, whose steps are the public methods in order. `stack` owns its resources."""
+
+    def __init__(
+        self, repository: Repository, request: PointRequest, scratch: Path, stack: ExitStack
+    ) -> None:
+        self._repository, self._request, self._scratch, self._stack = repository, request, scratch, stack
+        self._directories = [
+            SourceDirectory(name, path, request.exclude[name], request.live.get(name, ()))
+            for name, path in request.manifest.directories.items()
+        ]
+        self.files = UnmarkedFiles(repository, self._directories, scratch)
+        self._facts = {}
+        self._buckets = {}
+        for name, (spec, secret) in request.databases.items():
+            if spec.engine == "s3":
+                from gitmesh.host.backup.buckets import open_bucket  # load the client only if needed
+
+                bucket = open_bucket(spec, secret, scratch / name, repository, segmented=request.extended)
+                self._buckets[name] = stack.enter_context(closing(bucket))
+            else:
+                self._facts[name] = inspect_source(spec, secret)
+        self._unmarked_buckets = [each for name, each in self._buckets.items() if name not in request.live]
+        self._dumps: dict[str, RunningDump] = {}
+
+    def prepare(self) -> None:
+        """Save the bulk of the unmarked data while the application runs."""
+        for bucket in self._unmarked_buckets:
             bucket.update()
-        room, started = spare_bytes(scratch) // max(1, len(facts)), time.time()
-        files = _save_live_files(repository, request, folders) if folders else Saved()
-        for bucket in buckets.values():
+        self.files.prepare(self._request.previous, self._request.on_scan)
+        for bucket in self._unmarked_buckets:
             bucket.update()  # catch up, to keep the pause short
+
+    def capture(self) -> bool:
+        """Start the dumps, and return whether all unmarked data was secured at that instant."""
+        request = self._request
         # A single database is consistent by itself.
-        with request.pause() if folders or buckets or len(facts) > 1 else nullcontext():
-            deadline, dumps = time.monotonic() + request.max_pause, {}
-            for name, (spec, password) in databases.items():
-                file = scratch / f"{name}.sql"
-                dump = start_dump(
-                    spec, password, facts[name], file, room=room, in_container=request.in_containers
-                )
-                dumps[name] = stack.enter_context(dump)
-            try:
-                if _mark_changed_files(folders, started) or files is None:
-                    files = repository.backup(*_file_arguments(request), limit=deadline - time.monotonic())
-                archives = {name: bucket.update(deadline) for name, bucket in buckets.items()}
-                for each in dumps.values():
-                    each.await_snapshot(deadline)
-            except BackupError as error:
-                if error.cause is not BackupCause.TIMEOUT:
-                    raise
-                raise BackupError(
-                    f"`max-pause` ({request.max_pause}s) is too short: {error}", error.cause
-                ) from None
+        needs_pause = bool(self.files.directories or self._unmarked_buckets or len(self._facts) > 1)
+        if not needs_pause or not request.may_pause:
+            self._start_dumps()
+            return not needs_pause
+        try:
+            with request.pause():
+                deadline = time.monotonic() + request.max_pause
+                self._start_dumps()
+                self.files.capture(deadline)
+                for bucket in self._unmarked_buckets:
+                    bucket.update(deadline)
+                for dump in self._dumps.values():
+                    dump.await_snapshot(deadline)
+        except BackupError as error:
+            if error.cause is not BackupCause.TIMEOUT:
+                raise
+            if not request.extended:  # an older node would take a fallback point for a consistent one
+                message = f"`max-pause` ({request.max_pause}s) is too short: {error}"
+                raise BackupError(message, error.cause) from None
+            request.on_overrun()
+            return False
+        return True
+
+    def finish_dumps(self) -> dict[str, SavedDump]:
         saved = {}
-        for name, each in dumps.items():
-            each.finish()
+        for name, dump in self._dumps.items():
+            dump.finish()
+            before, after = self._facts[name], inspect_source(*self._request.databases[name])
             saved[name] = SavedDump(
-                engine=each.spec.engine,
-                image=each.spec.image,
-                name=each.spec.name,
-                path=str(each.file),
-                # A migration may have dropped tables meanwhile.
-                tables=min(facts[name].tables, inspect_source(*request.databases[name]).tables),
-                preload=facts[name].preload,
+                engine=dump.spec.engine,
+                image=dump.spec.image,
+                name=dump.spec.name,
+                path=str(dump.file),
+                tables=min(before.tables, after.tables),  # a migration may have dropped some meanwhile
+                preload=before.preload,
             )
-    request = replace(request, manifest=replace(request.manifest, buckets=archives))
-    return _save_manifest(root, repository, request, files, saved)
+        return saved
+
+    def upload(self, dumps: Mapping[str, SavedDump], *, fallback: bool) -> Manifest:
+        """Save the marked data and whatever the pause left, and return the complete manifest."""
+        manifest = self._upload_directories(fallback=fallback)
+        parts = [PartSize(name, Path(each.path).stat().st_size) for name, each in dumps.items()]
+        buckets: dict[str, SavedBucket] = {}
+        for name, bucket in self._buckets.items():
+            if fallback or name in self._request.live:
+                bucket.update()
+            saved = buckets[name] = bucket.finish()
+            size = saved.size if saved.snapshot else Path(saved.path).stat().st_size
+            parts.append(PartSize(name, size, saved.files))
+        return replace(
+            manifest,
+            databases=dumps,
+            buckets=buckets,
+            keys=tuple(self._request.keys),
+            parts=tuple(sorted((*manifest.parts, *parts))),
+            fallback=fallback,
+        )
+
+    def _start_dumps(self) -> None:
+        room = spare_bytes(self._scratch) // max(1, len(self._facts))
+        for name, facts in self._facts.items():
+            spec, password = self._request.databases[name]
+            file = self._scratch / f"{name}.sql"
+            dump = start_dump(
+                spec, password, facts, file, room=room, in_container=self._request.in_containers
+            )
+            self._dumps[name] = self._stack.enter_context(dump)
+
+    def _upload_directories(self, *, fallback: bool) -> Manifest:
+        unmarked = self.files.finish(fallback=fallback)
+        count, parts = unmarked.files, []
+        snapshots: dict[str, tuple[str, ...]] = {}
+        for each in self._directories:
+            part = self.files.sizes.get(each.name, PartSize(each.name, 0))
+            if each.live:
+                live = each.save_live(self._repository)
+                snapshots[each.name] = (unmarked.id, live.id) if each.needs_pause else (live.id,)
+                part = PartSize(each.name, part.size + live.size, part.files + live.files)
+                count += live.files
+            parts.append(part)
+        manifest = self._request.manifest
+        return replace(manifest, files=unmarked.id, file_count=count, snapshots=snapshots, parts=tuple(parts))
 
 
-def _save_live_files(repository: Repository, request: PointRequest, folders: list[Path]) -> Saved | None:
-    """Upload the bulk of the files. Return None if some could not be read, as when they are deleted."""
-    # After a sync, the next write to a memory-mapped file updates its modification time.
-    run("sync", "--file-system", *map(str, folders))
-    _mark_changed_files(folders, request.previous)
-    try:
-        return repository.backup(*_file_arguments(request))
-    except BackupError as error:
-        if error.cause is not BackupCause.UNREADABLE:
-            raise
-        return None
-
-
-def _file_arguments(request: PointRequest) -> list[str]:
-    folders = request.manifest.directories
-    literal = {name: literal_pattern(path) for name, path in folders.items()}
-    patterns = (
-        f"{literal[name]}/{each}" for name in folders for each in (*_TRANSFER_FOLDERS, *request.exclude[name])
-    )
-    return ["--tag=files", *(f"--exclude={each}" for each in patterns), "--", *folders.values()]
-
-
-def _mark_changed_files(folders: list[Path], since: float) -> bool:
-    """Make restic reread the files modified after `since`, and return whether anything changed.
-
-    restic skips a file whose timestamps it knows, but only the first of many writes through a memory mapping
-    updates them.
-    """
-    since -= _TIMESTAMP_SLACK_SECONDS
-    changed = any(each.stat().st_ctime >= since for each in folders)
-    for entry in walk(folders):
-        with suppress(OSError):  # deleted meanwhile, immutable or read-only
-            found = entry.stat(follow_symlinks=False)
-            changed = changed or found.st_ctime >= since
-            if found.st_mtime >= since and entry.is_file(follow_symlinks=False):
-                _update_ctime(entry.path)
-    return changed
-
-
-def _update_ctime(path: str) -> None:
-    """Change only a file's ctime. Privileged programs are skipped, because they would lose that status."""
-    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW)
-    file = f"/proc/self/fd/{descriptor}"
-    try:
-        if not os.fstat(descriptor).st_mode & 0o6000 and "security.capability" not in os.listxattr(file):
-            os.chown(file, -1, -1)
-    finally:
-        os.close(descriptor)
-
-
-def _save_manifest(
-    root: RootDir, repository: Repository, request: PointRequest, files: Saved, dumps: Mapping[str, SavedDump]
-) -> Point:
-    manifest = replace(
-        request.manifest, files=files.id, file_count=files.files, databases=dumps, keys=tuple(request.keys)
-    )
-    root.make_directory(f"{KEY_SPOOL}/keys", 0o700)
-    root.write(f"{KEY_SPOOL}/{MANIFEST}", json.dumps(encode_document(manifest), indent=2).encode())
+def _save_manifest(root: RootDir, repository: Repository, request: PointRequest) -> Point:
+    """Save the completed manifest of `request` with the dumps and keys."""
+    manifest, spool = request.manifest, request.key_spool
+    size = sum(each.size for each in manifest.parts)
+    if not request.extended:
+        manifest = replace(manifest, parts=())
+    root.make_directory(f"{spool}/keys", 0o700)
+    root.write(f"{spool}/{MANIFEST}", json.dumps(encode_document(manifest), indent=2).encode())
     for name, key in request.keys.items():
-        root.write(f"{KEY_SPOOL}/keys/{name}", key.reveal(), 0o600)
-    paths = [each.path for each in dumps.values()] + [each.path for each in manifest.buckets.values()]
-    point = replace(request.point, files=files.id, size=files.size + sum(map(os.path.getsize, paths)))
-    saved = repository.backup(
-        "--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / KEY_SPOOL
+        root.write(f"{spool}/keys/{name}", key.reveal(), 0o600)
+    paths, needs = [], set()
+    for name in (*manifest.directories, *manifest.databases, *manifest.buckets):
+        for snapshot, path in manifest.sources(name, point=""):
+            if snapshot:
+                needs.add(snapshot)
+            else:
+                paths.append(path)
+    point = replace(
+        request.point,
+        files=manifest.files,
+        size=size,
+        needs=tuple(sorted(needs - {manifest.files})),
+        parts=manifest.parts,
+        fallback=manifest.fallback,
     )
+    saved = repository.backup("--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / spool)
     return replace(point, id=saved.id)

@@ -72,6 +72,11 @@ def load_journals(root: RootDir) -> dict[str, TransferJournal]:
     return {each.transfer.id: each for each in sorted(found, key=lambda j: (j.started, j.transfer.undoes))}
 
 
+def load_receipts(root: RootDir) -> list[TransferJournal]:
+    found = (load_state(root, f"{RECEIPTS}/{id_}", TransferJournal) for id_ in root.entries(RECEIPTS))
+    return list(filter(None, found))
+
+
 def begin_journal(root: RootDir, journal: TransferJournal) -> None:
     """Save the first state of an attempt."""
     root.make_directory(TRANSFERS, 0o700)

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from gitmesh.core.data.marker import AwaitedContent, Marker
 from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
-from gitmesh.core.model.transfer import TransferPhase
+from gitmesh.core.model.transfer import Storage, TransferPhase
 from gitmesh.fsops import exclusive_lock
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.pause import paused_containers
@@ -31,7 +32,7 @@ from gitmesh.host.backup.state import (
 )
 from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import verify_point
-from gitmesh.host.data.journal import load_journals
+from gitmesh.host.data.journal import load_journals, load_receipts
 from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDirectory
@@ -65,8 +66,24 @@ class ApplicationBackup(BackupJob):
         # A finished transfer stays declared until a later deployment, which may need an approval.
         journals = load_journals(node.root).values()
         done = {each.transfer.id for each in journals if each.progress.phase is TransferPhase.DONE}
-        transfers = bundle.declaration.transfers.values()
-        self._in_transfer = any(each.as_ == self.identity and each.id not in done for each in transfers)
+        transfers = {each.id for each in bundle.declaration.transfers.values() if each.as_ == self.identity}
+        self._in_transfer = bool(transfers - done)
+        self._restored, refused = 0, set()
+        for each in (*load_receipts(node.root), *journals):
+            if each.transfer.as_ != self.identity or not each.transfer.has_source(Storage.POINT):
+                continue
+            if each.progress.phase is TransferPhase.DONE and each.started <= node.now:
+                self._restored = max(self._restored, each.started)
+            elif each.progress.phase is TransferPhase.ABORTED and each.transfer.writer:
+                refused.add(each.transfer.id)  # the application keeps running on its old data
+        self._awaits_transfer = bool(transfers - done - refused)
+
+    def _lacks_point_after_restore(self) -> bool:
+        """Return whether the newest point holds data that a restore has since replaced."""
+        points = self.state.status.points
+        if not points or not self._set.scheduled:
+            return False
+        return all(each.time < self._restored for each in points)
 
     def _lacks_final_point(self) -> bool:
         """Return whether a stopped service has unsaved data. Further points would only expire older ones."""
@@ -90,6 +107,8 @@ class ApplicationBackup(BackupJob):
 
     def backup_due(self) -> int | None:
         if self.root.exists(upgrade_request(self.identity)):
+            return self.state.next_pause
+        if self._lacks_point_after_restore():
             return 0
         return self.state.status.due if self.scheduled and self._has_worked() else None
 
@@ -108,7 +127,7 @@ class ApplicationBackup(BackupJob):
                 self._open(now)
             case BackupTask.BACKUP:
                 with data_lock(self.root.path, self.identity):
-                    self._back_up(now, "manual" if manual else "schedule")
+                    self._back_up(now, manual=manual)
             case BackupTask.VERIFY:
                 self._verify(now)
             case BackupTask.PRUNE:
@@ -129,24 +148,29 @@ class ApplicationBackup(BackupJob):
         due = next_backup(self.spec.settings.schedule, min(now, own[-1].time)) if own else now
         status = before if set(own) & set(before.points) else BackupStatus()
         self.state.status = replace(status, points=points, due=due if self.scheduled else 0)
+        self.state.next_pause = 0  # `max-pause` may have changed
 
-    def _back_up(self, now: int, reason: str) -> None:
+    def _back_up(self, now: int, *, manual: bool) -> None:
         upgrade, status = self.root.read_if_there(upgrade_request(self.identity)), self.state.status
         if (
             is_fenced(self.root.path, self.identity)
             or self._declared.moving
-            or (self._in_transfer and not upgrade)
+            or (self._awaits_transfer and not upgrade)
         ):
             raise BusyError("its data is being moved or restored")
+        reason = "restore" if self._lacks_point_after_restore() else "schedule"
+        if manual:
+            reason, self.state.next_pause = "manual", 0
         with without_pulls(self._node):
             request = self._request(now, "upgrade" if upgrade else reason)
         for spec, _ in request.databases.values() if self.in_containers else ():
             if spec.image:
                 self._fetch_image(spec.image)
         point = take_point(self.root, self._repository(self._generation), request)
-        due = next_backup(self.spec.settings.schedule, now) if self.scheduled else 0
-        self.state.status = replace(status, points=(*status.points, point), due=due)
-        if upgrade:
+        due = next_backup(self.spec.settings.schedule, point.time)
+        self.state.status = replace(status, points=(*status.points, point), due=due if self.scheduled else 0)
+        self.state.next_pause = due if point.fallback else 0
+        if upgrade and not point.fallback:
             permit_upgrade(self.state, upgrade.decode())
             save_state(self.root, self.identity, self.state)  # or a pull could repeat the request
             self.root.remove(upgrade_request(self.identity))
@@ -166,6 +190,9 @@ class ApplicationBackup(BackupJob):
             if name in chosen.directories or name not in self._declared.directories
         }
         earlier = [each.time for each in self.state.status.points if each.generation == self._generation]
+        scans = [self.state.scanned] if self.state.scanned else earlier  # 0.3.0 recorded no scans
+        # Nothing waits for a stopped service, so it always gets a consistent point.
+        max_pause = DAY if applied.stopped else seconds(self.spec.settings.max_pause)
         return PointRequest(
             manifest=Manifest(
                 assignment=self.name,
@@ -178,11 +205,28 @@ class ApplicationBackup(BackupJob):
             exclude={name: chosen.directories.get(name, ()) for name in folders},
             databases={name: (each, self.secret(each.password)) for name, each in chosen.databases.items()},
             keys={name: self.secret(id_) for name, id_ in chosen.keys.items()},
-            previous=max((each for each in earlier if each <= now), default=0),
+            previous=max((each for each in scans if each <= time.time()), default=0),
+            on_scan=self._record_scan,
             pause=partial(self._pause, applied.digest),
-            max_pause=seconds(self.spec.settings.max_pause),
+            max_pause=max_pause,
             in_containers=self.in_containers,
+            scratch=self.scratch,
+            key_spool=self.key_spool,
+            extended=can_read(self.bundle.verified.deploy.formats or FIRST_RELEASE, V0_4),
+            live=chosen.live,
+            may_pause=bool(applied.stopped) or now >= self.state.next_pause,
+            on_overrun=partial(self._postpone_pauses, now - time.monotonic()),
         )
+
+    def _record_scan(self, scanned: int) -> None:
+        self.state.scanned = scanned
+        save_state(self.root, self.identity, self.state)
+
+    def _postpone_pauses(self, clock_offset: float) -> None:
+        """Keep retries from pausing the application again before the next scheduled backup."""
+        now = int(time.monotonic() + clock_offset)
+        self.state.next_pause = next_backup(self.spec.settings.schedule, now)
+        save_state(self.root, self.identity, self.state)
 
     def _checked_path(self, directory: FilledDirectory) -> str:
         """Return a directory's path if its data is present. restic would save an unmounted disk as empty."""
