@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import cache
 from pathlib import Path
 from time import monotonic
 
 from msgspec import Struct
 
-from gitmesh.app.backup.storage import AskSecret, check_storage_url, find_host_key, read_credential
+from gitmesh.app.backup.probe import probe_storage
+from gitmesh.app.backup.storage import AskSecret, check_sftp_path, find_host_key, read_credential
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
@@ -20,12 +22,14 @@ from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.publish import push_or_propose
 from gitmesh.app.workspace.save_edits import edit_errors, exposed_input_warnings, write_changes
-from gitmesh.core.model.backup import CREDENTIAL
+from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
-from gitmesh.host.backup.restic import storage_host
+from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.report.status import MeshStatus
+from gitmesh.trust.secret import Secret
 
 _TITLE = "Configure backups"
 _BLOCKS_BACKUPS = (
@@ -43,11 +47,11 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
     url: str
     key_file: Path | None
     settings: Mapping[str, Json]
+    check: bool = True
 
 
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     """Commit changed settings and push them, or open a pull request. Return the remaining commands."""
-    check_storage_url(request.url)
     clone = OperatorClone(request.folder)
     if clone.branch() == "main":
         clone.fast_forward(_TITLE)
@@ -80,6 +84,12 @@ def _changed_files(
                 f"the storage would be lost with the node {node.name}\nuse storage outside the mesh"
             )
     settings = {"url": url, **request.settings}
+    if is_new:
+        check_sftp_path(url)
+    if mesh.backup and storage_host(mesh.backup.url) != storage_host(url):
+        settings = {"s3-region": "", "s3-lookup": "", **settings}
+    if misreading := misread_time_list(settings.get("schedule", "")):
+        warn(f"warning: {misreading}; {TIME_LIST_HINT}")
     if "host-key" not in settings and (is_new or not (mesh.backup and mesh.backup.host_key)):
         settings["host-key"] = find_host_key(url)
     blob = checkout.files["mesh.yaml"]
@@ -87,19 +97,49 @@ def _changed_files(
         for key, value in settings.items():
             blob = put_in_block(blob, "backup", key, value, None) if value else drop(blob, ["backup", key])
     changes: dict[str, bytes | None] = {"mesh.yaml": blob}
-    if is_new or request.key_file or CREDENTIAL not in mesh.handed:
-        edit = hand_secret(
-            checkout, CREDENTIAL, lambda: read_credential(url, request.key_file, ask), new=True
-        )
-        changes |= edit.changes
+    credential = cache(lambda: read_credential(url, request.key_file, ask))
+    has_new_credential = is_new or request.key_file or CREDENTIAL not in mesh.handed
+    if has_new_credential:
+        changes |= hand_secret(checkout, CREDENTIAL, credential, new=True).changes
     for each in exposed_input_warnings(checkout, filter(None, [request.key_file])):
         warn(each)
-    for refusal in checkout.with_files(changes).resolve()[1]:
+    edited = checkout.with_files(changes)
+    for refusal in edited.resolve()[1]:
         lines = [f"{refusal.subject}: {refusal.message}", *(each.text for each in refusal.answers[:1])]
         raise RefusedError(
             "\n".join([*lines, "nothing was written"]), next((each.command for each in refusal.answers), None)
         )
+    before, after = mesh.backup, edited.mesh.backup
+    assert after is not None
+    if request.check and (has_new_credential or before is None or _access(before) != _access(after)):
+        _check_storage(after, credential())
     return {path: each for path, each in changes.items() if checkout.files.get(path) != each}
+
+
+def _access(settings: BackupSettings) -> tuple[str, ...]:
+    return settings.host_key, settings.s3_region, settings.s3_lookup
+
+
+def _check_storage(settings: BackupSettings, credential: Secret) -> None:
+    storage = BackupStorage(
+        settings.url,
+        credential,
+        settings.host_key,
+        s3_region=settings.s3_region,
+        s3_lookup=settings.s3_lookup,
+    )
+    try:
+        probe_storage(storage)
+    except BackupError as error:
+        suspect = (
+            "the URL"
+            if error.cause is BackupCause.UNREACHABLE
+            else "the URL, the credential and its permissions"
+        )
+        raise CommandError(
+            f"cannot use {settings.url}: {error}\nthe mesh is unchanged; check {suspect}\n"
+            "if only the nodes have access to the storage, pass --no-check"
+        ) from None
 
 
 def await_first_points(folder: Path, minutes: int, progress: Callable[[str], None]) -> MeshStatus | None:

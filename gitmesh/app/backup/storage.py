@@ -1,4 +1,4 @@
-"""Collect the credential and host key of a backup location from the operator."""
+"""Collect the URL, credential and host key of a backup location from the operator."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import json
 import os
 import re
 import subprocess
-from collections.abc import Callable
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
@@ -14,7 +15,7 @@ from gitmesh.app.keys.hand import read_secret_file
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import missing_ssh_errors
 from gitmesh.assets import asset
-from gitmesh.host.backup.restic import sftp_address
+from gitmesh.host.backup.restic import sftp_address, storage_host
 from gitmesh.trust.secret import Secret
 
 AskSecret = Callable[[str], str]
@@ -24,14 +25,52 @@ _LOGINS = {
     "rest": {"RESTIC_REST_USERNAME": "User name", "RESTIC_REST_PASSWORD": "Password"},
 }
 """The environment variables that restic itself reads, with their prompts."""
+_SPELLINGS = {
+    r"^(?=[\w.-]+@[\w.-]+:)": "sftp:",  # as for scp
+    r"^(sftp:[^/]+:|sftp://[^/]+/)~/": r"\1",
+    r"^(s3:(?:https?://)?)([\w.-]+)\.(s3[.-][\w.-]+)/?$": r"\1\3/\2",  # the bucket's own host name
+}
+"""Replacements that turn other unambiguous notations into restic's."""
+_AMBIGUITIES = {
+    r"(s3|b2|gs)://|b2:|s3:(https?://)?[^/]+/?$": "name both the vendor's S3 endpoint and the bucket: "
+    "`s3:https://HOST/BUCKET`",
+    r"https?://": "this could be an S3 or a REST server; put `s3:` or `rest:` before the URL",
+    r"ssh://|sftp:": "write `sftp:USER@HOST:PATH`, or with a port, `sftp://USER@HOST:PORT/RELATIVE/PATH` or "
+    "`sftp://USER@HOST:PORT//ABSOLUTE/PATH`",
+}
+_QUOTES = "\"'`\u2018\u2019\u201c\u201d"
 
 
-def check_storage_url(url: str) -> None:
-    """Raise `UsageError` for an invalid URL, without quoting it, because it may contain a password."""
+def read_storage_url(typed: str) -> str:
+    """Return a URL in restic's notation. A `UsageError` never quotes it, as it may contain a password."""
+    url = re.sub(r"(?i)^(s3:|rest:|sftp:)?(https?:)?", lambda scheme: scheme[0].lower(), typed.strip())
+    for pattern, replacement in _SPELLINGS.items():
+        url = re.sub(pattern, replacement, url)
     schema = json.loads((asset("schemas") / "mesh.json").read_bytes())
     rule = schema["properties"]["backup"]["properties"]["url"]
     if not re.fullmatch(rule["pattern"], url):
-        raise UsageError(f"invalid storage URL\n{rule['errorMessage']}")
+        hints = (hint for pattern, hint in _AMBIGUITIES.items() if re.match(pattern, url))
+        raise UsageError(f"invalid storage URL\n{next(hints, rule['errorMessage'])}")
+    try:
+        storage_host(url)
+        if url.startswith("sftp:"):
+            sftp_address(url)
+    except ValueError:
+        raise UsageError("the storage URL has an invalid address or port") from None
+    return url
+
+
+def check_sftp_path(url: str) -> None:
+    """Question a new SFTP location that would work, but probably not in the intended folder."""
+    if match := re.fullmatch(r"sftp:([^/:]+):(\d{1,5})(/.+)", url):
+        login, number, path = match.groups()
+        raise UsageError(
+            f"{number} could be a port or a folder\nfor a port, write sftp://{login}:{number}{path}\n"
+            f"for a folder, write sftp:{login}:./{number}{path}"
+        )
+    if match := re.fullmatch(r"(sftp://[^/]+)/([^/.].*)", url):
+        server, path = match.groups()
+        warn(f"{path} is relative to the user's home directory; for /{path}, use {server}//{path}")
 
 
 def read_credential(url: str, file: Path | None, ask: AskSecret | None) -> Secret:
@@ -40,19 +79,41 @@ def read_credential(url: str, file: Path | None, ask: AskSecret | None) -> Secre
     if kind == "sftp":
         return _read_ssh_key(file)
     if file is not None:
-        login = read_secret_file(file).reveal().strip()
+        login = _read_login(file, _LOGINS[kind])
     elif all(map(os.environ.get, _LOGINS[kind])):
         warn(f"using the credential in {' and '.join(_LOGINS[kind])}")
-        login = os.fsencode(":".join(os.environ[each] for each in _LOGINS[kind]))
+        login = ":".join(os.environ[each] for each in _LOGINS[kind]).strip()
     elif ask is not None:
-        login = ":".join(ask(each).strip() for each in _LOGINS[kind].values()).encode()
+        login = ":".join(ask(each).strip() for each in _LOGINS[kind].values())
     else:
         raise UsageError(
             f"the storage needs a credential\nset {' and '.join(_LOGINS[kind])}, or pass --storage-key FILE"
         )
-    if not re.fullmatch(rb"[^:\s]+:.+", login):
-        raise UsageError("the credential must be one line, USER:PASSWORD or KEY_ID:SECRET")
-    return Secret(login)
+    if kind == "s3":  # unlike passwords, access keys contain no spaces or quotes
+        login = re.sub(r"\s*:\s*", ":", login)
+    has_quoted_key = kind == "s3" and login.endswith(tuple(_QUOTES))
+    if has_quoted_key or not re.fullmatch(rf"[^:\s{{{_QUOTES}][^:\s]*:.+", login):
+        raise UsageError(
+            "the credential must be one line, USER:PASSWORD or KEY_ID:SECRET, without quotes or JSON\n"
+            f"a file may instead set {' and '.join(_LOGINS[kind])}, once each"
+        )
+    return Secret(os.fsencode(login))
+
+
+def _read_login(file: Path, variables: Iterable[str]) -> str:
+    """Return the values of `variables` in an environment file or AWS profile, or else the whole text."""
+    blob = read_secret_file(file).reveal()
+    try:
+        text = blob.decode("utf-16" if blob.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+    except UnicodeDecodeError:
+        raise UsageError(f"{file} is not a text file\nsave it as UTF-8") from None
+    values = []
+    for name in variables:
+        found = re.findall(rf"""(?im)^ *(?:export +)?{name} *= *(["']?)(.+?)\1\s*$""", text)
+        if len(found) != 1:
+            return text.strip()
+        values.append(found[0][1])
+    return ":".join(values)
 
 
 def _read_ssh_key(file: Path | None) -> Secret:

@@ -43,7 +43,7 @@ class _RemoteRepository(Repository, frozen=True):
     def run(self, *arguments: str, cwd: Path | None = None, limit: float = LONG_SECONDS) -> bytes:
         storage = self.storage
         location = (storage.url, storage.credential.text(), storage.host_key, self.name, self.password.text())
-        request = msgspec.json.encode((*location, arguments, limit))
+        request = msgspec.json.encode((*location, arguments, limit, storage.s3_region, storage.s3_lookup))
         reply = ShellStep(self.host, "gitmesh recover --restic", lambda: request).run()
         cause, text = msgspec.json.decode(reply.splitlines()[-1])
         if cause:
@@ -53,8 +53,9 @@ class _RemoteRepository(Repository, frozen=True):
 
 def answer_restic_request(request: bytes) -> bytes:
     """Run the restic command of a `_RemoteRepository` on this machine, and return the reply."""
-    url, credential, host_key, name, password, arguments, limit = msgspec.json.decode(request)
-    repository = Repository(BackupStorage(url, Secret(credential), host_key), name, Secret(password))
+    url, credential, host_key, name, password, arguments, limit, region, lookup = msgspec.json.decode(request)
+    storage = BackupStorage(url, Secret(credential), host_key, s3_region=region, s3_lookup=lookup)
+    repository = Repository(storage, name, Secret(password))
     try:
         return msgspec.json.encode(("", repository.run(*arguments, limit=limit)))
     except BackupError as error:

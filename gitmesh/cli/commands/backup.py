@@ -30,6 +30,14 @@ host_key_option = click.option(
     metavar="KEY",
     help="Public key of the SFTP server. Default: from known_hosts or the server.",
 )
+s3_region_option = click.option(
+    "--s3-region", metavar="REGION", help="The bucket's region. Default: reported by the server."
+)
+s3_lookup_option = click.option(
+    "--s3-lookup",
+    type=click.Choice(["dns", "path"]),
+    help="Name the bucket in the host name or in the path. Default: automatic.",
+)
 
 
 def prompt_for_secret(name: str) -> str:
@@ -45,6 +53,9 @@ def backup() -> None:
 @click.argument("url")
 @storage_key_option
 @host_key_option
+@s3_region_option
+@s3_lookup_option
+@click.option("--no-check", is_flag=True, help="Do not test the storage from this machine.")
 @click.option("--schedule", metavar="WHEN", help="When to back up, such as 'every 6h'. Default: 02:00.")
 @click.option("--append-only", is_flag=True, help="The storage refuses deletions, so keep every point.")
 @click.option(
@@ -62,6 +73,9 @@ def enable(
     url: str,
     storage_key: Path | None,
     host_key: str | None,
+    s3_region: str | None,
+    s3_lookup: str | None,
+    no_check: bool,
     schedule: str | None,
     append_only: bool,
     wait: int,
@@ -73,10 +87,11 @@ def enable(
     URL is s3:https://HOST/BUCKET, sftp:USER@HOST:PATH or rest:https://HOST/PATH. The credential is read from
     --storage-key, from restic's environment variables, or from a prompt. Every node receives it.
 
-    Commits and pushes the `backup` section of mesh.yaml, where you can also set retention and exclusions. No
-    service restarts. Run the command again to resume waiting or to change the storage.
+    Tests the storage, then commits and pushes the `backup` section of mesh.yaml, which also holds retention
+    and exclusions. No service restarts. Run the command again to resume waiting or to change the storage.
     """
     from gitmesh.app.backup.enable import EnableRequest, await_first_points, commit_settings
+    from gitmesh.app.backup.storage import read_storage_url
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.core.model.codec import encode
@@ -84,12 +99,17 @@ def enable(
 
     given = {
         "host-key": " ".join((host_key or "").split()[:2]),
+        "s3-region": s3_region,
+        "s3-lookup": s3_lookup,
         "schedule": schedule,
         "append-only": append_only,
     }
     with report_errors_as(form):
         folder, settings = open_mesh(repo).folder, {key: each for key, each in given.items() if each}
-        request = EnableRequest(folder=folder, url=url, key_file=storage_key, settings=settings)
+        url = read_storage_url(url)
+        request = EnableRequest(
+            folder=folder, url=url, key_file=storage_key, settings=settings, check=not no_check
+        )
         steps, status = commit_settings(request, prompt_for_secret if is_interactive() else None), None
         if wait and not steps:
             _progress("the settings are pushed; backups continue if you stop waiting")

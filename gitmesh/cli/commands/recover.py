@@ -14,7 +14,13 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes import proxy_setup
-from gitmesh.cli.commands.backup import host_key_option, prompt_for_secret, storage_key_option
+from gitmesh.cli.commands.backup import (
+    host_key_option,
+    prompt_for_secret,
+    s3_lookup_option,
+    s3_region_option,
+    storage_key_option,
+)
 from gitmesh.cli.options import format_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import confirm, is_interactive
@@ -53,6 +59,8 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
 )
 @storage_key_option
 @host_key_option
+@s3_region_option
+@s3_lookup_option
 @click.option("--public", help="The machine's public host name or address. Default: taken from HOST.")
 @click.option("--address", help="The machine's address, if the mesh uses your own private network.")
 @click.option(
@@ -76,8 +84,11 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
 )
 @format_option
 def recover(
+    url: str,
     storage_key: Path | None,
     host_key: str | None,
+    s3_region: str | None,
+    s3_lookup: str | None,
     allow_fallback: bool | None,
     yes: bool,
     wait: int,
@@ -95,7 +106,7 @@ def recover(
 
     Run the command again to continue after an interruption, a pull request or an approval.
     """
-    from gitmesh.app.backup.storage import check_storage_url, find_host_key, read_credential
+    from gitmesh.app.backup.storage import find_host_key, read_credential, read_storage_url
     from gitmesh.app.recover.plan import RecoverOptions, find_unfinished, prepare_recovery
     from gitmesh.app.recover.stages import MeshRecovery
     from gitmesh.app.workspace.checkout import open_mesh
@@ -120,11 +131,17 @@ def recover(
             raise CommandError("nothing was recovered")
 
     with report_errors_as(form), redirect_stdout(sys.stderr) if form == "json" else nullcontext():
-        options = RecoverOptions(consent=consent, **settings)
-        check_storage_url(url := options.url)
+        url = read_storage_url(url)
+        options = RecoverOptions(url=url, consent=consent, **settings)
         if not (started := find_unfinished(options)):
             credential = read_credential(url, storage_key, prompt_for_secret if is_interactive() else None)
-            storage = BackupStorage(url, credential, host_key or find_host_key(url))
+            storage = BackupStorage(
+                url,
+                credential,
+                host_key or find_host_key(url),
+                s3_region=s3_region or "",
+                s3_lookup=s3_lookup or "",
+            )
             started = prepare_recovery(options, storage, print_step, review)
         folder, plan = started
         offer_ufw_rules(plan.host, open_mesh(folder).mesh.nodes[plan.node], yes=yes)

@@ -420,8 +420,13 @@ def _ssh_command(url: str, key_file: str, known_hosts: str, log: str) -> str:
     ssh writes its errors to `log`, because restic may exit before it has relayed them.
     """
     user, host, port = sftp_address(url)
+    return f"ssh -E {log} {ssh_options(key_file, known_hosts)} -l {user} -p {port} -s -- {host} sftp"
+
+
+def ssh_options(key_file: str, known_hosts: str) -> str:
+    """Return the options for ssh or sftp. `known_hosts` lists the server under the name `storage`."""
     return (
-        f"ssh -F none -E {log} -i {key_file} -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
+        f"-F none -i {key_file} -oIdentitiesOnly=yes -oBatchMode=yes -oHostKeyAlias=storage "
         f"-oUserKnownHostsFile={known_hosts} -oGlobalKnownHostsFile=none -oStrictHostKeyChecking=yes "
-        f"-oConnectTimeout=20 -oServerAliveInterval=30 -l {user} -p {port} -s -- {host} sftp"
+        "-oConnectTimeout=20 -oServerAliveInterval=30"
     )

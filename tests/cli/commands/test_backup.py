@@ -114,7 +114,7 @@ def test_enable_names_a_node_that_is_off_and_resumes(notes: World, monkeypatch: 
 @pytest.mark.rule("C3")
 def test_nodes_receive_only_their_own_passwords(world: World) -> None:
     before = {node: declared(world, node).assignments for node in ("athens", "sparta", "delphi")}
-    backup(world, "enable", URL, "--wait=0")
+    backup(world, "enable", URL, "--wait=0", "--no-check")
     world.edit("mesh.yaml", ["backup", "exclude"], ["gitea.config", "gitea@athens.data/tmp"])
     deploy(world)
     for node, assignments in before.items():
@@ -253,3 +253,15 @@ def test_stopped_service_gets_one_last_point_and_misses_none(notes: World) -> No
             assert (len(pulled.backups.report.sets[APP].points), pulled.conditions) == (count, [])
             notes.pass_time(DAY + 7200)
     assert (notes.root("athens") / DATA / "note").read_text() == "first"
+
+
+@pytest.mark.real
+def test_application_follows_its_most_specific_schedule(notes: World) -> None:
+    notes.edit("mesh.yaml", ["timezone"], "Asia/Kolkata")
+    notes.edit("mesh.yaml", ["backup", "schedules"], {APP: "hourly", "notes": "weekly"})
+    deploy(notes)
+    notes.pull("delphi")
+    due = notes.pull("athens").backups.report.sets[APP].due
+    assert due <= notes.now + 3600 and due % 3600 == 1800
+    status = notes.pull("athens", due).backups.report.sets[APP]
+    assert (len(status.points), status.due) == (2, due + 3600)

@@ -218,7 +218,7 @@ def test_data_that_a_restore_replaced_is_not_recovered(world: World) -> None:
         deploy(world)
 
     good, rejected, later = (Point(generation=1, time=at, id=f"a{at:07}"[:8]) for at in (1, 2, 2**33))
-    backup(world, "enable", URL, "--wait=0", "--no-check")
+    backup(world, "enable", URL, "--wait=0", "--no-check", "--no-check")
     assert chosen(rejected, good) == rejected
     request(1, "data", "config", "database")
     assert chosen(rejected, good) == good

@@ -7,11 +7,11 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.backup_checks import backup_warnings
 from gitmesh.core.resolve.resolver import Resolution
-from tests.core.commit_sequence import MESH, declared, resolve_next
+from tests.core.commit_sequence import MESH, resolve_next
 
 
 def resolve_with(setting: str, release: str = V0_4) -> tuple[Resolution, set[Code]]:
-    section = f"timezone: Asia/Tokyo\nbackup:\n  url: s3:s3.example.org/bucket\n  {setting}\n"
+    section = f"backup:\n  url: s3:s3.example.org/bucket\n  {setting}\n"
     found, codes = resolve_next(EMPTY, {"mesh.yaml": MESH["mesh.yaml"].replace(V0_2, release) + section})
     return found, codes - {Code.HANDED_MISSING}
 
@@ -23,13 +23,6 @@ def resolve_with(setting: str, release: str = V0_4) -> tuple[Resolution, set[Cod
 def test_setting_needs_its_format(setting):
     assert resolve_with(setting, V0_3)[1] == {Code.RELEASE_NEEDED}
     assert resolve_with(setting)[1] == set()
-
-
-@pytest.mark.parametrize("schedules", ["{app: hourly}", "{app@athens: hourly, app: weekly}"])
-def test_most_specific_schedule_reaches_the_node(schedules):
-    spec = declared(resolve_with(f"schedules: {schedules}")[0]).backup
-    assert spec.for_set("app@athens").settings.schedule == "hourly Asia/Tokyo"
-    assert spec.for_set("mesh").settings.schedule == "02:00 Asia/Tokyo"
 
 
 @pytest.mark.parametrize(
