@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
+from urllib.parse import quote
 
 from msgspec.structs import replace
 
@@ -18,6 +19,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.model.transfer import Storage, TransferPhase
 from gitmesh.fsops import exclusive_lock
+from gitmesh.host.backup.dumps import find_omissions
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.pause import paused_containers
 from gitmesh.host.backup.points import expire_points, list_points, repository_of, retained_points
@@ -133,16 +135,16 @@ class ApplicationBackup(BackupJob):
             case BackupTask.PRUNE:
                 self._prune(now)
 
-    def _repository(self, generation: int) -> Repository:
+    def repository(self, generation: int) -> Repository:
         password = self.secret(self._set.passwords[generation - 1])
         return repository_of(self.storage(), self.identity, generation, password)
 
     def _list(self) -> tuple[Point, ...]:
         generations = range(1, self._generation + 1)
-        return tuple(point for each in generations for point in list_points(self._repository(each), each))
+        return tuple(point for each in generations for point in list_points(self.repository(each), each))
 
     def _open(self, now: int) -> None:
-        self._repository(self._generation).ensure()
+        self.repository(self._generation).ensure()
         points, before = self._list(), self.state.status
         own = [each for each in points if each.generation == self._generation and each.time < now + DAY]
         due = next_backup(self.spec.settings.schedule, min(now, own[-1].time)) if own else now
@@ -166,7 +168,8 @@ class ApplicationBackup(BackupJob):
         for spec, _ in request.databases.values() if self.in_containers else ():
             if spec.image:
                 self._fetch_image(spec.image)
-        point = take_point(self.root, self._repository(self._generation), request)
+        self.state.omitted = dict(_omissions(request))
+        point = take_point(self.root, self.repository(self._generation), request)
         due = next_backup(self.spec.settings.schedule, point.time)
         self.state.status = replace(status, points=(*status.points, point), due=due if self.scheduled else 0)
         self.state.next_pause = due if point.fallback else 0
@@ -259,7 +262,7 @@ class ApplicationBackup(BackupJob):
         point = max((each for each in points if each.time < now + DAY), default=points[-1])
         scratch = self.root.path.absolute() / SCRATCH
         fetch = self._fetch_image if self.in_containers else None
-        restored = verify_point(self._repository(point.generation), point, scratch, fetch)
+        restored = verify_point(self.repository(point.generation), point, scratch, fetch)
         self.state.status = replace(
             self.state.status, points=self._list(), verified=now, read_only=not restored
         )
@@ -272,7 +275,7 @@ class ApplicationBackup(BackupJob):
         kept.update(each for each in points if each.time >= now + DAY)
         expired = {each for each in points if each not in kept and each.id != self.state.verified_point}
         for generation in sorted({self._generation, *(each.generation for each in expired)}):
-            expire_points(self._repository(generation), generation, expired)
+            expire_points(self.repository(generation), generation, expired)
         self.state.status = replace(self.state.status, points=tuple(sorted(set(points) - expired)))
 
     def _fetch_image(self, image: str) -> None:
@@ -290,3 +293,10 @@ class ApplicationBackup(BackupJob):
                 if error.reason is not Reason.AWAITS_IMAGE:
                     raise
             time.sleep(5)
+
+
+def _omissions(request: PointRequest) -> Iterator[tuple[str, str]]:
+    """Yield what the dumps lose. The application chooses the names, so bound and escape them for reports."""
+    for requirement, source in request.databases.items():
+        for name, why in sorted(find_omissions(*source).items())[:20]:
+            yield f"{requirement}.{quote(name)}", why

@@ -83,6 +83,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         listed = retained_points(status.points, spec.settings.keep).union(status.points[-_RECENT_POINTS:])
         due = (status.due or bundle.verified.approval.issued) * job.scheduled
         sets[job.name] = replace(status, due=due, points=tuple(sorted(listed)))
+        unmanaged |= {f"{job.name}.{name}": why for name, why in job.state.omitted.items()}
         found.conditions += _job_conditions(node, job, due, is_running=is_running)
     found.report = BackupReport(sets, {**spec.uncovered, **unmanaged})
     return found
