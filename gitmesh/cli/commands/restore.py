@@ -28,7 +28,9 @@ from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.model.ids import assignment_of
 
 if TYPE_CHECKING:
+    from gitmesh.app.backup.extract import Extraction
     from gitmesh.app.restore_point import PointRestore, RestoreOptions
+    from gitmesh.host.backup.saved_items import Contents
     from gitmesh.host.data.drivers.database import Database, Restored
 
 _PROGRESS_SECONDS = 15
@@ -55,6 +57,19 @@ _PROGRESS_SECONDS = 15
     multiple=True,
     help="Restore a directory to a new path, such as on another disk, and use it there. Repeatable.",
 )
+@click.option(
+    "--extract",
+    metavar="PATH",
+    shell_complete=completers.data_requirements,
+    help="Retrieve only this file, folder or dump. Without --to, list it.",
+)
+@click.option(
+    "--to",
+    metavar="FOLDER",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="The folder on this machine to extract into.",
+)
+@click.option("--send", type=click.Choice(["list", "content"]), hidden=True)  # the node's end of --extract
 @click.option("--allow-fallback", is_flag=True, help="Accept a point that may be inconsistent.")
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
@@ -72,6 +87,9 @@ def restore(
     at: str | None,
     only: tuple[str, ...],
     places: tuple[str, ...],
+    extract: str | None,
+    to: Path | None,
+    send: str | None,
     allow_fallback: bool,
     keep_images: bool,
     yes: bool,
@@ -89,12 +107,30 @@ def restore(
     restore point. The request is committed and pushed, as a pull request if main is protected. The service
     keeps running until the point is loaded, and the replaced data is kept until you purge it.
 
+    With --extract, copies PATH from a restore point over your SSH login, and leaves the service alone. PATH
+    starts with a requirement, as in `--extract data/notes.txt --to rescued`. `--extract /` lists them.
+
     With FILE, replaces only the database. FILE is the output of pg_dump, pg_dumpall, mariadb-dump or
     mysqldump, and may be compressed. Pass - to read standard input. If the dump fails to load, nothing
     changes. Otherwise the previous database is kept under another name. From another machine, connects to the
     database server's node with your SSH login.
     """
     with report_errors_as(form):
+        if extract is not None:
+            if file or source or only or places or keep_images:
+                raise UsageError(
+                    "--extract cannot be used with FILE, --database, --only, --place or --keep-images"
+                )
+            from gitmesh.app.backup.extract import ExtractRequest, open_extraction, send_extraction
+
+            request = ExtractRequest(name, extract, at, is_listing=to is None and send != "content")
+            if send:
+                sys.exit(0 if send_extraction(request, root, sys.stdout.buffer, sys.stderr.buffer) else 1)
+            with open_extraction(request, on, root, repo, credentials) as (extraction, contents):
+                _extract(extraction, contents, to, form)
+            return
+        if to or send:
+            raise UsageError("--to needs --extract PATH", f"gitmesh restore {name} --extract /")
         if file is None:
             if source or on:
                 raise UsageError("--database and --on need a FILE")
@@ -117,6 +153,21 @@ def restore(
         with access.node_errors("restore"):
             database, restored = restore_database(root, target.name, source, backup, _progress())
     click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
+
+
+def _extract(extraction: Extraction, contents: Contents, to: Path | None, form: str) -> None:
+    from gitmesh.app.backup.unpack import unpack
+    from gitmesh.cli.output.extraction import describe_progress, print_listing, print_unpacked
+
+    if to is None:
+        print_listing(extraction, contents, form)
+        return
+    path, size = extraction.path, extraction.size
+    with _progress() as show:
+        result = unpack(contents, path, size, to, lambda done: show(describe_progress(done, size)))
+    print_unpacked(extraction, result, form)
+    if result.skipped:
+        sys.exit(1)
 
 
 def _restore_point(
