@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.log import warn
-from gitmesh.app.names import matching_ids
+from gitmesh.app.names import matching_ids, only_match
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.data.removed_backups import has_backups
+from gitmesh.core.model.backup import backup_purge_id
 from gitmesh.core.model.frozen_text import is_unrecorded_resource
-from gitmesh.core.model.record import EMPTY, Orphan
+from gitmesh.core.model.record import EMPTY, Orphan, Record
 from gitmesh.repo.git.run import RepoError
 from gitmesh.report.safe import safe
+from gitmesh.report.wording import in_utc
 from gitmesh.trust.errors import VerificationError
 
 
@@ -80,7 +83,37 @@ def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
     return [safe(each) for each in remarks if is_unrecorded_resource(each)]
 
 
-def purge_edit(checkout: Checkout, ids: Iterable[str], *, done: bool) -> MeshEdit:
+def find_backups_to_purge(checkout: Checkout, names: Iterable[str]) -> dict[str, str]:
+    """Describe the backups of the removed applications `names`, by request ID. Raises CommandError."""
+    from gitmesh.app.backup.removed import UNLISTED_HINT, matching_removed
+    from gitmesh.app.nodes.mesh_status import collect_status
+
+    status, described = collect_status(checkout.folder), {}
+    for name in names:
+        if not (found := matching_removed(status, name)):
+            message = f"`{name}` is not a removed application with backups\n{UNLISTED_HINT}"
+            raise RefusedError(message, "gitmesh backup list")
+        removed = found[only_match(name, list(found))]
+        text = f"all backups of the removed {removed.assignment}"
+        if removed.points:
+            text += f", up to {in_utc(removed.points[-1].time)}"
+        if checkout.mesh.backup and checkout.mesh.backup.append_only:
+            text = f"the passwords to {text}; delete {removed.identity}-* on the append-only storage yourself"
+        described[backup_purge_id(removed.identity)] = text
+    return described
+
+
+def _kept_backup_notes(record: Record, ids: Iterable[str]) -> list[str]:
+    owners = {record.orphans[id_].as_ for id_ in ids if id_ in record.orphans}
+    return [
+        f"the backups of {identity} are kept; to delete them: gitmesh purge --backups {identity}"
+        for identity in sorted(owners & record.removed_backups.keys())
+        if has_backups(record, identity)
+    ]
+
+
+def purge_edit(checkout: Checkout, ids: Collection[str], *, done: bool) -> MeshEdit:
     """Return the edit that requests deletion of the orphans `ids` or, with `done`, removes the requests."""
     changes = request_changes(checkout, "purges", {(each,): None if done else True for each in ids})
-    return MeshEdit(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")})
+    notes = [] if done else _kept_backup_notes(checkout.record, ids)
+    return MeshEdit(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")}, [], notes)

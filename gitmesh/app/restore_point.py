@@ -8,11 +8,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from gitmesh.app.backup.reassign import find_restore_subject
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.nodes.await_restore import is_running, restore_phase
 from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.assignment_draft import open_assignment
 from gitmesh.app.workspace.assignment_edits import place_requirement
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -35,7 +36,6 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import RecordedTransfer
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.core.resolve.upgrades import image_data_versions
-from gitmesh.report.backups import backups_of
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.wording import in_utc
 
@@ -64,6 +64,7 @@ class PointRestore(Struct, frozen=True, kw_only=True):
     """The directories that get a new path."""
     images: Sequence[str]
     last_consistent: Point | None
+    is_reassigned: bool = False
     """The alternative to a fallback point."""
 
 
@@ -104,24 +105,27 @@ def request_restore(
     clone = OperatorClone(folder)
     if clone.branch() != "main":
         raise CommandError("a restore must start from main", "git switch main")
-    id_ = require_assignment(open_mesh(folder), name).id
+    status = collect_status(folder, credentials)
+    id_ = find_restore_subject(open_mesh(folder), status, name).assignment
     clone.fast_forward(title := f"Restore {id_} to ")
-    checkout, status = open_mesh(folder, "HEAD"), collect_status(folder, credentials)
-    saved = backups_of(status).sets.get(id_)
-    if saved is None or not saved.points:
+    main = open_mesh(folder, "HEAD")
+    saved = find_restore_subject(main, status, name)
+    checkout = saved.checkout
+    if not saved.points:
         raise CommandError(
             f"the node of {id_} reports no restore point\nto load a database dump, pass its FILE",
             "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
         )
     restore, changes = _plan_restore(checkout, status, id_, saved.points, options)
+    restore = replace(restore, is_reassigned=bool(saved.changes))
     title += in_utc(restore.point.time)
-    if changes or not _is_under_way(checkout, status, restore):
+    if changes or not _is_under_way(main.with_files(saved.changes), status, restore):
         draft, _ = open_assignment(checkout.with_files(changes), id_)
         put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
         changes = {**changes, draft.path: draft.blob}
         if has_uncommitted(folder, *changes):
             raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
-        for each in checkout.with_files(changes).resolve()[1]:
+        for each in main.with_files(changes).resolve()[1]:
             raise RefusedError(f"{each.subject}: {each.message}", f"gitmesh explain {each.code}")
         confirm(restore)
         write_changes(open_mesh(folder), changes)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
@@ -83,6 +83,17 @@ def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator
     yield from screen.table(("NAME", "LAST BACKUP", "SIZE", "POINTS", "VERIFIED", "NEXT BACKUP"), rows)
     for line in (*_fallback_lines(report.sets, now), *progress_lines(report.sets), *_uncovered_lines(report)):
         yield from screen.wrap(line, indent=2)
+
+
+def removed_table(removed: Iterable[RemovedApplication], now: int, screen: Screen = PIPE) -> Iterator[str]:
+    """Yield a row for each removed application, followed by the commands that apply to them."""
+    rows = []
+    for each in removed:
+        last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
+        rows.append((each.assignment, each.identity, format_ago(last, now), size, str(len(each.points))))
+    yield from screen.table(("REMOVED", "IDENTITY", "LAST BACKUP", "SIZE", "POINTS"), rows)
+    yield "to bring one back: gitmesh restore NAME"
+    yield "to delete its backups: gitmesh purge --backups NAME"
 
 
 def point_table(sets: Mapping[str, BackupStatus], screen: Screen = PIPE) -> Iterator[str]:

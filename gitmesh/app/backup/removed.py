@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
-from gitmesh.app.names import matching_ids, only_match
+from gitmesh.app.backup.run import select_sets
+from gitmesh.app.errors import UsageError
+from gitmesh.app.names import candidates_hint, matching_ids, only_match
+from gitmesh.core.model.backup import BackupStatus
 from gitmesh.report.backups import RemovedApplication, backups_of, removed_applications
 from gitmesh.report.status import MeshStatus
+
+UNLISTED_HINT = (
+    "removed applications are listed once the vault's node has reported them, "
+    "with `gitmesh: 0.4.0` or later in mesh.yaml"
+)
 
 
 def matching_removed(status: MeshStatus, name: str | None) -> dict[str, RemovedApplication]:
@@ -22,3 +30,18 @@ def find_removed(status: MeshStatus, name: str) -> RemovedApplication | None:
     if not found or matching_ids(name, backups_of(status).sets):
         return None
     return found[only_match(name, list(found))]
+
+
+def select_listed(
+    status: MeshStatus, name: str | None
+) -> tuple[dict[str, BackupStatus], dict[str, RemovedApplication]]:
+    """Return the current and the removed applications that `name` matches. Raises `CommandError` for none."""
+    sets, removed = backups_of(status).sets, matching_removed(status, name)
+    if name is None or not sets:
+        return {each: sets[each] for each in select_sets(name, list(sets))}, removed
+    current = {each: sets[each] for each in matching_ids(name, sets)}
+    if not (current or removed):
+        known = [*sets, *(each.assignment for each in removed_applications(status))]
+        message = f"unknown backup `{name}`{candidates_hint(name, known)}\n{UNLISTED_HINT}"
+        raise UsageError(message, "gitmesh backup list")
+    return current, removed

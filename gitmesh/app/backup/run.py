@@ -23,6 +23,7 @@ from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd, run
 from gitmesh.host.pull.backup_worker import BackupWorker
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.removed_backup import RemovedBackup
 from gitmesh.report.backups import describe_progress
 
 
@@ -76,7 +77,7 @@ def back_up_here(
 ) -> Iterator[Json]:
     """Take restore points on this node, and yield a result for each (schemas/backups.json)."""
     with local_worker(root, progress, wait=True) as worker:
-        jobs = {each.name: each for each in worker.jobs()}
+        jobs = {each.name: each for each in worker.jobs() if not isinstance(each, RemovedBackup)}
         for each in select_sets(name, list(jobs)):
             if name or jobs[each].scheduled or jobs[each].state.failures:
                 status, failure = worker.run_now(each, verify=verify)

@@ -209,25 +209,29 @@ def run(
 def list_(name: str | None, repo: Path | None, credentials: Path | None, form: str) -> None:
     """List backups, or the restore points of NAME.
 
-    NAME is a module or assignment. The list comes from the nodes' signed reports, so it needs no access to
-    the nodes or the storage.
+    NAME is a module or assignment, which may have been removed. The list comes from the nodes' signed
+    reports, so it needs no access to the nodes or the storage.
     """
-    from gitmesh.app.backup.run import select_sets
+    from gitmesh.app.backup.removed import select_listed
     from gitmesh.app.nodes.mesh_status import collect_status
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.core.model.backup import BackupReport
+    from gitmesh.core.model.backup import BackupReport, BackupStatus
     from gitmesh.core.model.codec import encode
-    from gitmesh.report.backups import backups_of, point_table, set_table
+    from gitmesh.report.backups import backups_of, point_table, removed_table, set_table
 
     with report_errors_as(form):
         status = collect_status(repo, credentials)
         report = backups_of(status)
-        sets = {each: report.sets[each] for each in select_sets(name, list(report.sets))}
+        sets, removed = select_listed(status, name)
     if form == "json":
-        click.echo(json.dumps({"v": 1, **encode(BackupReport(sets, report.uncovered), strict=True)}))
-    else:
-        screen = stdout_screen()
-        _print(point_table(sets, screen) if name else set_table(report, status.now, screen))
+        current = encode(BackupReport(sets, report.uncovered), strict=True)
+        click.echo(json.dumps({"v": 1, **current, "removed": encode(removed, strict=True)}))
+        return
+    screen = stdout_screen()
+    sets |= {identity: BackupStatus(points=each.points) for identity, each in removed.items()}
+    _print(point_table(sets, screen) if name else set_table(report, status.now, screen))
+    if removed:
+        _print(["", *removed_table(removed.values(), status.now, screen)])
 
 
 def _progress(line: str) -> None:

@@ -7,8 +7,17 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.purge import OrphanedData, check_orphan_ids, fetch_unrecorded_data, find_orphans, purge_edit
+from gitmesh.app.purge import (
+    OrphanedData,
+    check_orphan_ids,
+    fetch_unrecorded_data,
+    find_backups_to_purge,
+    find_orphans,
+    purge_edit,
+)
 from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -18,10 +27,18 @@ from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.record import Orphan, Record
+from gitmesh.report.safe import safe
 
 
 @click.command(epilog="Example: gitmesh purge o3")
 @click.argument("orphans", nargs=-1, metavar="[ID]...")
+@click.option(
+    "--backups",
+    multiple=True,
+    metavar="NAME",
+    shell_complete=completers.modules,
+    help="Delete all backups of this removed application.",
+)
 @click.option(
     "--done", is_flag=True, help="Remove the purge requests once `gitmesh status` reports the data as purged."
 )
@@ -29,19 +46,26 @@ from gitmesh.core.model.record import Orphan, Record
 @pr_option
 @repo_option
 @format_option
-def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, form: str) -> None:
+def purge(
+    orphans: tuple[str, ...], backups: tuple[str, ...], done: bool, yes: bool, repo: Path | None, form: str
+) -> None:
     """List orphaned data, or delete it permanently.
 
     Without an ID, lists the directories and databases that no assignment uses.
 
     With an ID, writes a request to purges.d/. The next deployment deletes the directory and all its contents
-    from the node, or the database from its provider.
+    from the node, or the database from its provider. Backups are kept until you purge them with --backups.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
         requested = list(checkout.mesh.purges)
         if done and not orphans:
             raise _missing_id_error(requested)
+        if backups and orphans:
+            raise UsageError("--backups cannot be used with an ID\npurge data and backups separately")
+        if backups:
+            _purge_backups(checkout.fetched(), backups, form, yes=yes)
+            return
         found = find_orphans(checkout)
         known = found.known
         if not orphans:
@@ -62,6 +86,15 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
                     if purge_warning(checkout.record, known[each]):
                         click.echo(f"warning: {each}: {_orphan_line(known[each], checkout.record)}", err=True)
         save_and_print(purge_edit(checkout, orphans, done=done), form)
+
+
+def _purge_backups(checkout: Checkout, names: tuple[str, ...], form: str, *, yes: bool) -> None:
+    described = find_backups_to_purge(checkout, names)
+    listed = "".join(f"\n  {id_}: {safe(text)}" for id_, text in described.items())
+    click.echo(f"Deploying this change permanently deletes:{listed}", err=True)
+    if is_interactive() and form == "text" and not yes:
+        click.confirm("Continue?", abort=True)
+    save_and_print(purge_edit(checkout, described, done=False), form)
 
 
 def _missing_id_error(requested: list[str]) -> UsageError:

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import BackupReport
+from gitmesh.core.model.backup import BackupReport, backup_purge_id
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError
@@ -27,6 +27,7 @@ from gitmesh.host.pull.application_backup import ApplicationBackup
 from gitmesh.host.pull.backup_worker import BackupWorker, backup_jobs, start_worker, startable_tasks
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import BackupFindings
+from gitmesh.host.pull.removed_backup import RemovedBackup, forget_earlier_removals
 
 _LONG_TASK_SECONDS = 120
 """How long due tasks queue behind a running task before they get another worker."""
@@ -51,6 +52,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
     wanted = {job.identity for job in jobs if not job.should_stop()}
     for identity in held - wanted - {VERIFICATION}:
         node.root.update(stop_request(identity), b"")
+    forget_earlier_removals(node, jobs)
     if spec is None:
         return found
     if not node.root.exists(BACKUPS):
@@ -85,6 +87,8 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         sets[job.name] = replace(status, due=due, points=tuple(sorted(listed)))
         unmanaged |= {f"{job.name}.{name}": why for name, why in job.state.omitted.items()}
         found.conditions += _job_conditions(node, job, due, is_running=is_running)
+        if isinstance(job, RemovedBackup) and job.is_purged:
+            found.purged.append(backup_purge_id(job.name))
     found.report = BackupReport(sets, {**spec.uncovered, **unmanaged})
     return found
 
@@ -102,6 +106,9 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
             failure.count < _PATIENCE or job.bundle.declaration.transfers
         ):
             why = f": {failure.message}"
+        elif isinstance(job, RemovedBackup):
+            verb = "purge" if task is BackupTask.PRUNE else "list"
+            yield Condition(subject, reason, f"cannot {verb} the backups of {job.name}: {failure.message}")
         else:
             yield Condition(subject, reason, f"{phrase}: {failure.message}")
     is_first_upload = progress is not None and not job.state.status.points

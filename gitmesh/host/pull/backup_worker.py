@@ -21,6 +21,7 @@ from gitmesh.host.pull.application_backup import ApplicationBackup, without_pull
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.removed_backup import RemovedBackup
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.runtimes.download import inherited_environment
@@ -43,6 +44,7 @@ def backup_jobs(node: LocalNode, bundle: OpenedBundle | None) -> list[BackupJob]
     # The mesh comes first, because its backup holds the passwords of the others.
     mesh = [MeshBackup(node, bundle)] if is_vault(bundle.verified.trusted.root, node.name) else []
     jobs = [*mesh, *(ApplicationBackup(node, bundle, id_) for id_ in bundle.declaration.backup.sets)]
+    jobs += (RemovedBackup(node, bundle, identity) for identity in bundle.declaration.backup.removed)
     for each in jobs:
         each.follow_clock(node.now)
     return jobs

@@ -73,7 +73,7 @@ class RemovedBackup(BackupJob):
             raise BackupError(str(error)) from None
 
     def _delete(self) -> None:
-        """Empty the repositories, which restic cannot remove. Append-only storage loses only the passwords."""
+        """Empty the repositories, which restic cannot remove. Append-only storage is left as it is."""
         if self.spec.settings.append_only:
             return
         for repository in map(self.repository, self._kept.passwords):

@@ -69,6 +69,12 @@ def superseded_files(repo: Path, tip: str, pattern: str, files: Mapping[str, byt
     return found
 
 
+def content_before_deletion(repo: Path, path: str) -> bytes:
+    """Return the last content of a deleted file, or nothing if HEAD's history lacks the file."""
+    deletion = _git(repo, "rev-list", "-1", "HEAD", "--", path).stdout.decode().strip()
+    return _git(repo, "cat-file", "blob", f"{deletion}^:{path}").stdout if deletion else b""
+
+
 def _blob_id(content: bytes) -> str:
     return hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.core.model.condition import Condition, Reason, with_start_times
+from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.apply.phases import ApplyResult
 from gitmesh.host.data.remarks import current_remarks
@@ -72,6 +73,7 @@ def report(
         result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
     result.backups = backups
+    result.remarks += map(purged_message, backups.purged)
     found += map(PullFinding, backups.conditions)
     is_disk_full = isinstance(error, DiskFullError)
     _add_findings(node, result, found, current, is_disk_full=is_disk_full)

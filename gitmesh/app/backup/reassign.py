@@ -1,0 +1,77 @@
+"""Find the application that a restore names, and assign it again if it was removed."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.backup.removed import UNLISTED_HINT, find_removed
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.names import matching_ids
+from gitmesh.app.workspace.arguments import require_assignment
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import Changes, edit_errors
+from gitmesh.core.model.backup import Point
+from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.repo.git.log import content_before_deletion
+from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.report.backups import RemovedApplication, backups_of, removed_applications
+from gitmesh.report.status import MeshStatus
+
+_PAST_REQUESTS = ("fresh", "moved", "from", "restore", "stopped")
+
+
+class RestoreSubject(Struct, frozen=True):
+    """The `assignment` to restore. `checkout` treats the `changes` that assign it again as deployed."""
+
+    assignment: str
+    points: tuple[Point, ...]
+    checkout: Checkout
+    changes: Changes
+
+
+def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> RestoreSubject:
+    """Return the application `name`. For a removed one, `MODULE@NODE` may select another node."""
+    changes: Changes = {}
+    if not matching_ids(name, checkout.mesh.assignments):
+        if removed := find_removed(status, name) or find_removed(status, module_of(name)):
+            name = name if "@" in name else removed.assignment
+            changes = _assignment_file(checkout, removed, name)
+            checkout = checkout.with_files(changes)
+        elif matching_ids(name, (each.assignment for each in checkout.record.orphans.values())):
+            raise UsageError(f"`{name}` was removed, and no backups of it are listed\n{UNLISTED_HINT}")
+    assignment = require_assignment(checkout, name)
+    if assignment.id not in checkout.record.assignments:
+        checkout = replace(checkout, record=checkout.resolve()[0].record)
+    if (saved := backups_of(status).sets.get(assignment.id)) and not changes:
+        return RestoreSubject(assignment.id, saved.points, checkout, changes)
+    kept = {each.identity: each.points for each in removed_applications(status)}
+    return RestoreSubject(assignment.id, kept.get(identity_of(assignment, None), ()), checkout, changes)
+
+
+def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) -> Changes:
+    """Return the file that assigns the application as `id_`, with its last settings."""
+    module, node = module_of(id_), checkout.mesh.nodes.get(node_of(id_))
+    if not checkout.has_module_files(module):
+        raise CommandError(
+            f"the module `{module}` was deleted; bring it back from the history first",
+            f"git log --diff-filter=D -- '*modules/{module}/*'",
+        )
+    if node is None or node.state == "revoked":
+        raise CommandError(f"`{node_of(id_)}` is not an active node", f"gitmesh restore {module}@NODE")
+    if (path := _path_of(id_)) in checkout.files:
+        raise CommandError(
+            f"{id_} now names another application\nunassign it first, or commit an assignment on "
+            f"another node with `as: {removed.identity}` and restore that"
+        )
+    blob = content_before_deletion(checkout.folder, _path_of(removed.assignment))
+    with edit_errors(path):
+        blob = put(blob, ["as"], removed.identity)
+        for key in _PAST_REQUESTS:
+            blob = drop(blob, [key])
+    return {path: blob}
+
+
+def _path_of(id_: str) -> str:
+    return f"assignments/{node_of(id_)}/{module_of(id_)}.yaml"
