@@ -1,8 +1,9 @@
 """The backup lines of `gitmesh status`."""
 
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
+from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.report.backups import backup_summary
+from gitmesh.report.backups import backup_summary, point_table
 from gitmesh.report.status import MeshStatus, NodeStatus
 
 CADDY, GITEA = "caddy@athens", "gitea@athens"
@@ -34,3 +35,16 @@ def test_stopped_application_keeps_its_backups_listed() -> None:
     node = NodeStatus("athens", assignments=dict.fromkeys(sets, "stopped"), backups=BackupReport(sets))
     (saved,) = backup_summary(MeshStatus("hellas", 1, "", [node], now=600))
     assert GITEA in saved and CADDY not in saved
+
+
+def test_fallback_point_is_labelled_until_a_consistent_one_follows() -> None:
+    fallback = Point(generation=1, time=90, id="0a0b0c0d", fallback=True)
+    for points, expected in (((*POINTS, fallback), True), ((fallback, *POINTS), False)):
+        sets = {GITEA: BackupStatus(points=points, due=1)}
+        assert any("fallback" in line for line in summary(sets)) is expected
+        assert [fallback.id in row for row in point_table(sets) if "fallback" in row] == [True]
+
+
+def test_points_in_reports_of_0_3_keep_their_encoding() -> None:
+    old = {"generation": 1, "time": 60, "id": "a", "files": "", "size": 0, "reason": "manual", "commit": ""}
+    assert encode(decode(Point, old, strict=True), strict=True) == old

@@ -203,7 +203,7 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
 
     `id` is the snapshot with the manifest, and `files` the one with the directories. `size` is the restored
     size in bytes. `reason` is `schedule`, `manual`, `upgrade` or `restore`. Format 0.4.0 added the fields
-    after `commit`.
+    after `commit`, which are None when unused so that reports omit them.
     """
 
     generation: int
@@ -213,10 +213,10 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
     size: int = 0
     reason: str = "schedule"
     commit: str = ""
-    needs: tuple[str, ...] = ()
+    needs: tuple[str, ...] | None = None
     """The point's snapshots besides `id` and `files`."""
-    parts: tuple[PartSize, ...] = ()
-    fallback: bool = False
+    parts: tuple[PartSize, ...] | None = None
+    fallback: bool | None = None
     """Whether data that needs a pause was saved without one, so that it may be inconsistent."""
 
 

@@ -48,8 +48,8 @@ def point_tags(point: Point) -> list[str]:
     """Return the restic options that describe `point`, so that a listing needs no manifests."""
     names = ("time", "files", "size", "reason", "commit")
     tags = ["point", *(f"{name}={getattr(point, name)}" for name in names)]
-    tags += (f"needs={each}" for each in point.needs)
-    tags += (f"parts={each.name}:{each.size}:{each.files}" for each in point.parts)
+    tags += (f"needs={each}" for each in point.needs or ())
+    tags += (f"parts={each.name}:{each.size}:{each.files}" for each in point.parts or ())
     if point.fallback:
         tags.append("fallback=true")
     return [f"--tag={each}" for each in tags]
@@ -75,19 +75,20 @@ def _complete_points(snapshots: Sequence[Json], generation: int) -> list[Point]:
         if "point" in (each.get("tags") or ()):
             with suppress(ValidationError, ValueError):
                 point = _parse_point(each, generation)
-                if present.issuperset((point.files, *point.needs)):
+                if present.issuperset((point.files, *(point.needs or ()))):
                     points.append(point)
     return sorted(points)
 
 
 def _parse_point(snapshot: Json, generation: int) -> Point:
     fields = dict(tag.partition("=")[::2] for tag in snapshot["tags"])
-    fields.update(id=snapshot["short_id"], generation=generation, needs=_tagged(snapshot, "needs"), parts=())
+    fields.update(id=snapshot["short_id"], generation=generation, needs=_tagged(snapshot, "needs") or None)
+    fields.pop("parts", None)
     parts = []
     for each in _tagged(snapshot, "parts"):
         name, size, files = each.split(":")
         parts.append(PartSize(name, int(size), int(files)))
-    return replace(convert(fields, Point, strict=False), parts=tuple(parts))
+    return replace(convert(fields, Point, strict=False), parts=tuple(parts) or None)
 
 
 def _tagged(snapshot: Json, name: str) -> list[str]:

@@ -221,9 +221,9 @@ def _save_manifest(root: RootDir, repository: Repository, request: PointRequest)
         request.point,
         files=manifest.files,
         size=size,
-        needs=tuple(sorted(needs - {manifest.files})),
-        parts=manifest.parts,
-        fallback=manifest.fallback,
+        needs=tuple(sorted(needs - {manifest.files})) or None,
+        parts=manifest.parts or None,
+        fallback=manifest.fallback or None,
     )
     saved = repository.backup("--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / spool)
     return replace(point, id=saved.id)

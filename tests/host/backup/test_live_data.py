@@ -87,7 +87,7 @@ def test_marked_data_is_read_once_after_the_pause(
         (data / name).chmod(mode)
     point = take(store, data, pause=pause, **MEDIA)
     assert len(snapshots) == (3 if is_small else 4)
-    assert (point.parts, point.fallback) == ((PartSize("data", 13, 3),), False)
+    assert (point.parts, point.fallback) == ((PartSize("data", 13, 3),), None)
     expire_points(store, 1, ())
     assert list_points(store, 1) == [point]
     restored = fetch_point(store, point.id, data.parent / "out").directories["data"]
@@ -98,7 +98,7 @@ def test_marked_data_is_read_once_after_the_pause(
 @slow
 def test_a_marked_directory_needs_no_pause(store: Repository, data: Path) -> None:
     point = take(store, data, extended=True, live={"data": (WHOLE,)}, pause=lambda: pytest.fail("paused"))
-    assert (point.files, point.parts, point.fallback) == ("", (PartSize("data", 6, 2),), False)
+    assert (point.files, point.parts, point.fallback) == ("", (PartSize("data", 6, 2),), None)
     store.run("forget", *point.needs)
     assert list_points(store, 1) == []
 
