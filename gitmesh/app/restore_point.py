@@ -64,8 +64,8 @@ class PointRestore(Struct, frozen=True, kw_only=True):
     """The directories that get a new path."""
     images: Sequence[str]
     last_consistent: Point | None
-    is_reassigned: bool = False
     """The alternative to a fallback point."""
+    is_reassigned: bool = False
 
 
 def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:

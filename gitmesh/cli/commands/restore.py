@@ -225,6 +225,8 @@ def _describe(chosen: PointRestore) -> Iterator[str]:
 
     kind = "fallback" if chosen.point.fallback else "restore"
     yield f"{chosen.assignment} returns to {in_utc(chosen.point.time)} ({kind} point {chosen.point.id})"
+    if chosen.is_reassigned:
+        yield "  assigns the removed application again, with its last settings"
     yield f"  replaces: {', '.join(chosen.parts)}; the current data is kept until you purge it"
     for name, path in chosen.places.items():
         yield f"  restores {name} to {path}, and uses it there from then on"
