@@ -18,7 +18,7 @@ from gitmesh.host.data.drivers.bucket_index import INDEX, IndexedObject, read_in
 
 
 class BucketReader:
-    """Reads the objects at or below `path`, which starts with the bucket's requirement, until it is closed."""
+    """Reads the objects at or below `path`, which starts with the bucket's requirement, until closed."""
 
     def __init__(
         self, repository: Repository, saved: SavedBucket, point: str, path: str, scratch: Path

@@ -26,7 +26,12 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Credential, RejectedError
 from gitmesh.host.data.drivers.base import DUMP, PartContext, TransferError
 from gitmesh.host.data.drivers.bucket import BucketSource, BucketTarget
-from gitmesh.host.data.drivers.bucket_archive import ArchiveWriter, list_objects, load_archive
+from gitmesh.host.data.drivers.bucket_archive import (
+    ArchiveWriter,
+    list_objects,
+    load_archive,
+    make_empty_bucket,
+)
 from gitmesh.trust.secret import Secret
 from tests.host.adapter_benches import credential
 from tests.host.seaweedfs import CURRENT_WEED, S3Bench
@@ -151,6 +156,7 @@ def test_archive_keeps_names_headers_and_late_changes(bench, tmp_path):
             with pytest.raises(TimeoutError):
                 writer.update(client, deadline=0)
             writer.update(client)
+        make_empty_bucket(client, "copy")
         load_archive(client, "copy", file)
         assert list_objects(client, "copy").keys() == list_objects(client, bucket).keys()
         response = client.get_object("copy", "changed")
@@ -211,6 +217,7 @@ def save_archive(client, app, file):
 def test_load_replaces_a_prefix_with_an_object_and_back(bench, tmp_path, saved, live):
     source, app = bench.provision(saved), bench.provision(live)
     with bench.adapter.admin_session(bench.backend) as client:
+        make_empty_bucket(client, dns_label(app.as_))
         load_archive(client, dns_label(app.as_), save_archive(client, source, tmp_path / "dump"))
         assert list(list_objects(client, dns_label(app.as_))) == [saved]
     assert bench.rows(app, credential(app)) == [saved]
@@ -226,3 +233,12 @@ def test_load_accepts_headers_that_are_not_ascii(bench, tmp_path):
         )
         load_archive(client, bucket, save_archive(client, app, tmp_path / "dump"))
         assert client.stat_object(bucket, "a").metadata["Content-Disposition"] == 'inline; filename="%C3%A9"'
+
+
+def test_emptying_covers_every_page_of_the_listing(bench):
+    bucket = dns_label(bench.provision("a/b/c", "z").as_)
+    with bench.adapter.admin_session(bench.backend) as client:
+        for number in range(1010):
+            client.put_object(bucket, f"a/{number} +é", BytesIO(), 0)
+        make_empty_bucket(client, bucket)
+        assert not list(client.list_objects(bucket))

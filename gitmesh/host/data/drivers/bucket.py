@@ -8,13 +8,22 @@ from pathlib import Path
 
 from minio import Minio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.identity import dns_label
 from gitmesh.host.adapters.base import Backend, BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.adapters.s3 import SeaweedFS
 from gitmesh.host.data.drivers.base import DUMP, NotYetError, PartContext, TransferError
-from gitmesh.host.data.drivers.bucket_archive import ArchiveWriter, bucket_size, check_archive, load_archive
+from gitmesh.host.data.drivers.bucket_archive import (
+    ArchiveWriter,
+    bucket_size,
+    check_archive,
+    copy_objects,
+    load_archive,
+    make_empty_bucket,
+    segments_of,
+)
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.disks import has_free_space
@@ -46,13 +55,15 @@ class _Promotion(Struct, frozen=True):
 
     started: bool = False
     kept: str | None = None
+    loaded: int = 0
+    """The number of archives whose objects are on the server's disk."""
 
 
 class BucketTarget(Struct, frozen=True):
-    """A bucket that receives an archive.
+    """A bucket that receives an archive or a folder of segments.
 
     Buckets cannot be renamed, so the staged copy is the verified archive. `promote` uploads it while the
-    application is stopped, and is repeated until it succeeds.
+    application is stopped, and resumes after the last complete segment.
     """
 
     context: PartContext
@@ -66,26 +77,32 @@ class BucketTarget(Struct, frozen=True):
     def _data_folder(self) -> Path:
         return Path(self.context.root.shown(str(self.backend.location)))
 
+    @property
+    def _dump(self) -> Path:
+        archive = self.inbox() / DUMP
+        return archive if archive.exists() else self.inbox()
+
+    @property
+    def _shares_disk(self) -> bool:
+        return self.inbox().stat().st_dev == self._data_folder.stat().st_dev
+
     def observe(self, size: int) -> None:
         with _admin_session(self.backend):
             if not SeaweedFS().has_account(self.backend, self._identity):
                 raise NotYetError(f"waiting for {self.context.part.target.provider} to create the key")
+        received = sum(each.lstat().st_blocks * 512 for each in self.inbox().rglob("*"))
+        self._check_space(max(0, size - received) if self._shares_disk else size)
 
     def inbox(self) -> Path:
         fsops.make_directory(folder := self.context.scratch / "inbox", 0o700)
         return folder
 
     def stage(self, *, final: bool) -> None:
-        file, bucket = self.inbox() / DUMP, dns_label(self._identity)
-        check_archive(file)
-        with _admin_session(self.backend) as client:
-            live = bucket_size(client, bucket) if client.bucket_exists(bucket) else 0
-        # The temporary archive of the live objects may share the server's disk, but not with the new objects.
-        needs = {file.parent: live, self._data_folder: live + max(live, file.stat().st_size) + _RESERVE_BYTES}
-        for folder, size in needs.items():
-            if not has_free_space(folder, size, 0):
-                raise TransferError(f"the bucket {bucket} needs {size // 10**6:,} MB free in {folder}")
-        run_to_end("sync", "--file-system", str(file))
+        check_archive(self._dump)
+        sizes = [file.stat().st_size for file, _ in segments_of(self._dump)]
+        # On a shared disk, each uploaded segment makes room for the next.
+        self._check_space(max(sizes, default=0) if self._shares_disk else sum(sizes))
+        run_to_end("sync", "--file-system", str(self.inbox()))
         self.context.save(_Promotion())
 
     def promote(self) -> str | None:
@@ -97,22 +114,39 @@ class BucketTarget(Struct, frozen=True):
                 )
                 self.context.save(state)
             self.context.doing(f"uploading the objects of the bucket {bucket}")
-            self._load(client, bucket, self.inbox() / DUMP)
+            if not state.loaded:
+                make_empty_bucket(client, bucket)
+                self._flush()
+            for number, (file, names) in enumerate(segments_of(self._dump), start=1):
+                if number > state.loaded:
+                    load_archive(client, bucket, file, names)
+                    self._flush()
+                    self.context.save(replace(state, loaded=number))
+                if file != self._dump:
+                    fsops.remove(file)
         return state.kept
 
     def discard(self) -> None:
         """Do nothing: the archive is deleted with the scratch folder."""
 
+    def _check_space(self, incoming: int) -> None:
+        """Raise `TransferError` unless the server has room for `incoming` bytes and the kept objects."""
+        bucket, folder = dns_label(self._identity), self._data_folder
+        with _admin_session(self.backend) as client:
+            live = bucket_size(client, bucket) if client.bucket_exists(bucket) else 0
+        needed = live + incoming + _RESERVE_BYTES
+        if not has_free_space(folder, needed, 0):
+            raise TransferError(f"the bucket {bucket} needs {needed // 10**6:,} MB free in {folder}")
+
     def _keep_previous(self, client: Minio) -> str:
-        kept, file = f"{self._identity}_until_{self.context.started}", self.context.scratch / "previous"
+        kept = f"{self._identity}_until_{self.context.started}"
         self.context.doing(f"copying the previous objects to the bucket {dns_label(kept)}")
-        _export(client, dns_label(self._identity), file)
-        self._load(client, dns_label(kept), file)
-        fsops.remove(file)
+        make_empty_bucket(client, dns_label(kept))
+        copy_objects(client, dns_label(self._identity), dns_label(kept))
+        self._flush()
         return kept
 
-    def _load(self, client: Minio, bucket: str, file: Path) -> None:
-        load_archive(client, bucket, file)
+    def _flush(self) -> None:
         run_to_end("sync", "--file-system", str(self._data_folder))  # SeaweedFS does not flush uploads
 
 

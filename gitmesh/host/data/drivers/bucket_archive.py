@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import json
 import math
-import re
 import shutil
 import string
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
+from itertools import groupby
 from pathlib import Path
 from typing import BinaryIO, cast
 from urllib.parse import quote
@@ -24,6 +24,7 @@ from minio.datatypes import Object
 from minio.error import S3Error
 
 from gitmesh.host.data.drivers.base import TransferError
+from gitmesh.host.data.drivers.bucket_index import INDEX, read_index, segment_name
 
 _HEADERS = ("content-type", "content-encoding", "content-disposition", "content-language", "cache-control")
 
@@ -59,13 +60,7 @@ class ArchiveWriter:
         for name in sorted(versions.keys() - archive.NameToInfo.keys()):
             if time.monotonic() > deadline:
                 raise TimeoutError
-            try:
-                self._add(client, name)
-            except S3Error as error:
-                # The running application may have deleted it. If it is still listed, it is unreadable.
-                listed = (each.object_name for each in client.list_objects(self._bucket, prefix=name))
-                if error.code != "NoSuchKey" or name in listed:
-                    raise
+            add_object(archive, client, self._bucket, name)
         if time.monotonic() > deadline:
             raise TimeoutError
         return len(archive.filelist)
@@ -73,67 +68,123 @@ class ArchiveWriter:
     def close(self) -> None:
         self._archive.close()
 
-    def _add(self, client: Minio, name: str) -> None:
-        entry = ZipInfo(name)  # with a fixed date, so that restic deduplicates unchanged objects
-        with closing(client.get_object(self._bucket, name)) as response:
-            # The client can upload only ASCII headers.
-            headers = {
-                key.lower(): quote(value, f" {string.punctuation}", "latin-1")
-                for key, value in response.headers.items()
-            }
-            tags = client.get_object_tags(self._bucket, name) if "x-amz-tagging-count" in headers else None
-            kept = {key: each for key, each in headers.items() if key.startswith((*_HEADERS, "x-amz-meta-"))}
-            entry.comment = json.dumps({"headers": kept, "tags": tags or {}}, sort_keys=True).encode()
+
+def add_object(archive: ZipFile, client: Minio, bucket: str, name: str) -> ZipInfo | None:
+    """Download an object and return its entry, or None if the running application has deleted it."""
+    entry = ZipInfo(name)  # with a fixed date, so that restic deduplicates unchanged objects
+    try:
+        with closing(client.get_object(bucket, name)) as response:
+            entry.comment = object_metadata(client, bucket, name, response.headers)
             response.decode_content = False
-            with self._archive.open(entry, "w", force_zip64=True) as file:
+            with archive.open(entry, "w", force_zip64=True) as file:
                 shutil.copyfileobj(response, file)
+    except S3Error as error:
+        # An object that is still listed is unreadable.
+        listed = (each.object_name for each in client.list_objects(bucket, prefix=name))
+        if error.code != "NoSuchKey" or name in listed:
+            raise
+        return None
+    return entry
 
 
-def check_archive(file: Path) -> int:
-    """Verify every object's checksum and return their number. Raises `TransferError`."""
+def object_metadata(client: Minio, bucket: str, name: str, received: Mapping[str, str]) -> bytes:
+    """Return the comment for an object's entry, given the headers of a GET or HEAD response."""
+    # The client can upload only ASCII headers.
+    headers = {
+        key.lower(): quote(each, f" {string.punctuation}", "latin-1") for key, each in received.items()
+    }
+    tags = client.get_object_tags(bucket, name) if "x-amz-tagging-count" in headers else None
+    kept = {key: each for key, each in headers.items() if key.startswith((*_HEADERS, "x-amz-meta-"))}
+    return json.dumps({"headers": kept, "tags": tags or {}}, sort_keys=True).encode()
+
+
+def segments_of(dump: Path) -> Iterator[tuple[Path, list[str] | None]]:
+    """Yield each archive of a folder with its current objects, or a single archive with None for all."""
+    if not dump.is_dir():
+        yield dump, None
+        return
+    for segment, objects in groupby(read_index(dump / INDEX), key=lambda each: each.segment):
+        yield dump / segment_name(segment), [each.name for each in objects]
+
+
+def check_archive(dump: Path) -> int:
+    """Verify an archive or a folder of segments, and return the number of objects. Raises `TransferError`."""
+    count = 0
+    for file, names in segments_of(dump):
+        with _open_archive(file) as archive:
+            if archive.testzip() is not None:
+                raise BadZipFile
+            count += len(_entries(archive, names))
+    return count
+
+
+def load_archive(client: Minio, bucket: str, file: Path, names: list[str] | None = None) -> None:
+    """Upload the objects `names` of an archive, or all of them."""
     with _open_archive(file) as archive:
-        if archive.testzip() is not None:
-            raise BadZipFile
-        return len(archive.infolist())
-
-
-def load_archive(client: Minio, bucket: str, file: Path) -> None:
-    """Replace the contents of `bucket`, which is created if necessary, with those of the archive."""
-    with _open_archive(file) as archive:
-        if not client.bucket_exists(bucket):
-            client.make_bucket(bucket)
-        # SeaweedFS keeps an emptied folder for a while, and rejects an object with its name until then.
-        for name in sorted(_with_folders(list_objects(client, bucket)) - _with_folders(archive.namelist()))[
-            ::-1
-        ]:
-            client.remove_object(bucket, name)
-        for entry in archive.infolist():
-            saved, tags = json.loads(entry.comment), Tags.new_object_tags()
-            tags.update(saved["tags"])
+        for entry in _entries(archive, names):
             with archive.open(entry) as content:
-                client.put_object(
-                    bucket,
-                    entry.filename,
-                    cast("BinaryIO", content),
-                    entry.file_size,
-                    content_type=saved["headers"].pop("content-type", ""),
-                    metadata=saved["headers"],
-                    tags=tags,
-                    num_parallel_uploads=1,
-                )
+                _upload(client, bucket, entry, cast("BinaryIO", content))
 
 
-def _with_folders(names: Collection[str]) -> set[str]:
-    return {*names, *(name[: slash.end()] for name in names for slash in re.finditer("/", name))}
+def copy_objects(client: Minio, source: str, target: str) -> None:
+    """Stream every object of the bucket `source` into the bucket `target`."""
+    for each in client.list_objects(source, recursive=True):
+        entry = ZipInfo(str(each.object_name))
+        with closing(client.get_object(source, entry.filename)) as response:
+            entry.comment = object_metadata(client, source, entry.filename, response.headers)
+            entry.file_size, response.decode_content = each.size or 0, False
+            _upload(client, target, entry, cast("BinaryIO", response))
+
+
+def make_empty_bucket(client: Minio, bucket: str) -> None:
+    """Create `bucket`, or delete all its objects."""
+    if not client.bucket_exists(bucket):
+        client.make_bucket(bucket)
+    _remove_objects(client, bucket, "")
+
+
+def _remove_objects(client: Minio, bucket: str, prefix: str) -> None:
+    for each in client.list_objects(bucket, prefix):
+        name = str(each.object_name)
+        if name == prefix:
+            continue
+        if each.is_dir:
+            _remove_objects(client, bucket, name)
+        # SeaweedFS keeps an emptied folder for a while, and rejects an object with its name until then.
+        client.remove_object(bucket, name)
+
+
+def _upload(client: Minio, bucket: str, entry: ZipInfo, content: BinaryIO) -> None:
+    saved, tags = json.loads(entry.comment), Tags.new_object_tags()
+    tags.update(saved["tags"])
+    client.put_object(
+        bucket,
+        entry.filename,
+        content,
+        entry.file_size,
+        content_type=saved["headers"].pop("content-type", ""),
+        metadata=saved["headers"],
+        tags=tags,
+        num_parallel_uploads=1,
+    )
+
+
+def _entries(archive: ZipFile, names: list[str] | None) -> list[ZipInfo]:
+    try:
+        return archive.infolist() if names is None else [archive.getinfo(name) for name in names]
+    except KeyError:
+        raise BadZipFile from None
 
 
 @contextmanager
 def _open_archive(file: Path) -> Iterator[ZipFile]:
     try:
+        if file.is_symlink():  # to another application's archive
+            raise BadZipFile
         with ZipFile(file) as archive:
             # Another node wrote the names, and the administrator uploads them.
             if any(".." in name.replace("\\", "/").split("/") for name in archive.namelist()):
                 raise BadZipFile
             yield archive
-    except (BadZipFile, EOFError):
+    except (BadZipFile, EOFError, FileNotFoundError):
         raise TransferError("the bucket's archive is damaged") from None

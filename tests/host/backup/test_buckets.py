@@ -1,0 +1,217 @@
+"""Incremental bucket backups and their restores, with real SeaweedFS and restic."""
+
+from __future__ import annotations
+
+import gzip
+import os
+from contextlib import closing
+from io import BytesIO
+from pathlib import Path
+from tempfile import mkdtemp
+
+import pytest
+from minio import Minio
+from minio.commonconfig import Tags
+
+from gitmesh.core.model.backup import DumpSpec
+from gitmesh.core.model.identity import dns_label
+from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
+from gitmesh.fsops import RootDir
+from gitmesh.host.backup import bucket_inventory, buckets
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
+from gitmesh.host.data.drivers.base import PartContext, TransferError
+from gitmesh.host.data.drivers.bucket import BucketTarget
+from gitmesh.host.data.drivers.bucket_archive import check_archive, list_objects
+from gitmesh.trust.secret import Secret
+from tests.host.seaweedfs import S3Bench
+from tests.host.servers import ADDRESS
+
+pytestmark = [pytest.mark.real, pytest.mark.system]
+KEY, SIZE = Secret("GMCANARY"), 100_000
+NAMES = [f"photos/{number}" for number in range(10)]
+
+
+class BucketSite:
+    """A bucket with the objects `NAMES`, and its repository. `downloads` lists what the last backup read."""
+
+    def __init__(self, bench, client, root, folder):
+        self.bench, self.client, self.root, self.folder = bench, client, root, folder
+        identity = bench.provision().as_
+        bench.adapter.reconcile_dump_keys(bench.backend, {identity: KEY})
+        self.spec = DumpSpec(
+            engine="s3",
+            provider="s3",
+            image="",
+            address=ADDRESS,
+            port=bench.server.port,
+            name=identity,
+            password="",
+        )
+        self.bucket, self.downloads = dns_label(identity), []
+        self.repository = Repository(
+            BackupStorage(str(folder), KEY, cache=folder / "cache/restic"), "app", KEY
+        )
+        self.repository.ensure()
+        self.put(*NAMES)
+
+    def put(self, *names):
+        for name in names:
+            self.client.put_object(self.bucket, name, BytesIO(os.urandom(SIZE)), SIZE)
+
+    def open(self):
+        self.downloads.clear()
+        scratch = Path(mkdtemp(dir=self.folder))
+        return closing(buckets.open_bucket(self.spec, KEY, scratch, self.repository, segmented=True))
+
+    def back_up(self):
+        with self.open() as bucket:
+            bucket.update()
+            return bucket.finish()
+
+    def contents(self, bucket=None):
+        found, bucket = {}, bucket or self.bucket
+        for name in list_objects(self.client, bucket):
+            response = self.client.get_object(bucket, name)
+            headers = [response.headers.get(each) for each in ("Content-Encoding", "x-amz-meta-owner")]
+            tags = None if name.endswith("/") else self.client.get_object_tags(bucket, name)
+            found[name] = (response.read(decode_content=False), headers, tags)
+        return found
+
+    def received(self, saved):
+        """Return a driver that has received `saved` for the bucket."""
+        scratch, end = Path(mkdtemp(dir=self.folder)), Endpoint(Storage.BUCKET, "athens", self.spec.name)
+        self.repository.restore(saved.snapshot, scratch)
+        (scratch / saved.path.lstrip("/")).rename(scratch / "inbox")
+        part = Part("objects", end, end)
+        transfer = Transfer(id="t1", as_="app", assignment="app@athens", parts=(part,))
+        context = PartContext(
+            root=self.root, transfer=transfer, part=part, scratch=scratch, started=10**9, doing=print
+        )
+        return BucketTarget(context, self.bench.backend)
+
+
+@pytest.fixture
+def site(request, tmp_path, monkeypatch):
+    bench, add_object = S3Bench(request), buckets.add_object
+    with bench.adapter.admin_session(bench.backend) as client, RootDir(Path("/")) as root:
+        site = BucketSite(bench, client, root, tmp_path)
+        monkeypatch.setattr(
+            buckets, "add_object", lambda *args: site.downloads.append(args[-1]) or add_object(*args)
+        )
+        yield site
+
+
+@pytest.mark.usefixtures("each_restic")
+def test_only_changes_are_downloaded_and_everything_is_restored(site):
+    client, blob = site.client, gzip.compress(os.urandom(6 << 20), 1)
+    (tags := Tags.new_object_tags())["kind"] = "photo"
+    headers = {"Content-Encoding": "gzip", "x-amz-meta-owner": "ada"}
+    client.put_object(site.bucket, "large", BytesIO(blob), len(blob), "image/png", headers, tags=tags)
+    for name in ("empty", "folder/", 'a b+c%20?#é"/日本', "deep/" * 60 + "x", "007", "7"):
+        client.put_object(site.bucket, name, BytesIO(), 0)
+    first = site.back_up()
+
+    client.remove_object(site.bucket, NAMES[0])
+    client.set_object_tags(site.bucket, NAMES[1], tags)
+    site.put(NAMES[2])
+    with site.open() as bucket:
+        bucket.update()
+        site.put(NAMES[2], "late")
+        with pytest.raises(BackupError) as caught:
+            bucket.update(deadline=0)
+        assert caught.value.cause is BackupCause.TIMEOUT
+        bucket.update()
+        expected = site.contents()
+        site.put("too/late")
+        second = bucket.finish()
+    assert site.downloads == [NAMES[1], NAMES[2], "late", NAMES[2]]
+
+    site.repository.forget([first.snapshot])
+    target, replaced = site.received(second), site.contents()
+    assert check_archive(target.inbox()) == second.objects == len(expected)
+    target.stage(final=True)
+    assert site.contents(dns_label(target.promote())) == replaced
+    assert site.contents() == expected
+
+
+def test_interrupted_backup_resumes_in_bounded_space(site, monkeypatch):
+    monkeypatch.setattr(buckets, "SEGMENT_BYTES", 2 * SIZE)
+    monkeypatch.setattr(buckets, "CHECKPOINT_BYTES", 4 * SIZE)
+    used, backup = [], Repository.backup
+
+    def fail_second_upload(*arguments, cwd):
+        used.append(sum(each.stat().st_blocks * 512 for each in cwd.rglob("*")))
+        if len(used) == 2:
+            raise BackupError("outage", BackupCause.UNREACHABLE)
+        return backup(*arguments, cwd=cwd)
+
+    monkeypatch.setattr(Repository, "backup", fail_second_upload)
+    with pytest.raises(BackupError):
+        site.back_up()
+    saved = site.back_up()
+    assert site.downloads == NAMES[4:] and max(used) < 5 * SIZE
+    assert check_archive(site.received(saved).inbox()) == len(NAMES)
+
+
+def test_wasteful_segments_are_replaced(site, monkeypatch):
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 5)
+    site.back_up()
+    for name in NAMES[:3]:
+        site.client.remove_object(site.bucket, name)
+    assert site.back_up().size < 8 * SIZE and site.downloads == NAMES[3:5]
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 100)
+    monkeypatch.setattr(bucket_inventory, "MAX_SMALL_SEGMENTS", 1)
+    assert len(list(site.received(site.back_up()).inbox().glob("*.zip"))) == 1
+
+
+@pytest.mark.usefixtures("each_restic")
+def test_lost_data_is_downloaded_again(site):
+    site.back_up()
+    max(site.folder.glob("app/data/*/*"), key=os.path.getsize).unlink()
+    site.repository.run("rebuild-index")
+    with pytest.raises(BackupError) as caught:
+        site.back_up()
+    assert caught.value.cause is BackupCause.CORRUPT
+    assert check_archive(site.received(site.back_up()).inbox()) == len(NAMES)
+
+
+@pytest.mark.usefixtures("each_restic")
+def test_placeholder_is_never_saved_as_content(site, monkeypatch):
+    site.back_up()
+    monkeypatch.setattr(os, "utime", lambda *_: None)  # restic then rereads it without an error
+    with pytest.raises(BackupError) as caught:
+        site.back_up()
+    assert caught.value.cause is BackupCause.CORRUPT
+
+
+def test_backup_starts_over_without_its_snapshot_or_inventory(site):
+    site.repository.forget([site.back_up().snapshot])
+    site.back_up()
+    assert site.downloads == NAMES
+    next(site.folder.glob("cache/buckets/*.db")).write_bytes(b"damaged" * 1000)
+    with pytest.raises(BackupError):
+        site.back_up()
+    site.back_up()
+    assert site.downloads == NAMES
+
+
+def test_restore_checks_first_and_resumes_after_the_last_segment(site, monkeypatch):
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 4)
+    target, expected = site.received(site.back_up()), site.contents()
+    with pytest.raises(TransferError):
+        target.observe(1 << 60)
+    segment = target.inbox() / "2.zip"
+    aside = segment.rename(site.folder / "aside")
+    with pytest.raises(TransferError):
+        target.stage(final=True)
+    aside.rename(segment)
+    target.stage(final=True)
+
+    put_object = Minio.put_object
+    allowed = [put_object] * (len(NAMES) + 5)
+    monkeypatch.setattr(Minio, "put_object", lambda *args, **options: allowed.pop()(*args, **options))
+    with pytest.raises(IndexError):
+        target.promote()
+    allowed += [put_object] * 6
+    assert target.promote() == target.promote()
+    assert site.contents() == expected and not list(target.inbox().glob("*.zip"))
