@@ -38,6 +38,10 @@ class RehearsalError(TransferError):
     """A trial load failed. The attempt aborts, because repeating it is costly and needs a new export."""
 
 
+class NoSpaceError(TransferError):
+    """The data does not fit. A restore aborts, because another try would fill the disk again."""
+
+
 class NotYetError(Exception):
     """A step must wait for something that is in progress. Status shows the message as progress."""
 
