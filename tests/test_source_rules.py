@@ -33,6 +33,7 @@ MAY_WRITE: Mapping[str, str] = {
     "gitmesh.app.overview.write": "generated pages, which the next build replaces",
     "gitmesh.cli.output.job_summary": "the summary of a job, which GitHub's runner makes and reads",
     "gitmesh.host.backup.buckets": "sparse placeholders in the scratch folder",
+    "gitmesh.host.backup.download": "moves the files that restic restored",
     "gitmesh.repo.git.merge": "the three sides of a merge, in its own temporary folder",
     "gitmesh.repo.git.transport": "an empty file for git, remade where it is missing",
 }
