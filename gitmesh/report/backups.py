@@ -143,7 +143,7 @@ def _uncovered_lines(report: BackupReport) -> Iterator[str]:
 
 
 def _verification(status: BackupStatus, now: int) -> str:
-    return format_ago(status.verified, now) + (", read but not restored" if status.read_only else "")
+    return format_ago(status.verified, now) + (", in part" if status.read_only else "")
 
 
 def format_ago(time: int, now: int) -> str:

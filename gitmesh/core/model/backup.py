@@ -39,7 +39,7 @@ class BackupSettings(Struct, frozen=True):
     schedules: Mapping[str, str] = field(default_factory=dict)
     """Exceptions to `schedule`, by module or assignment ID."""
     bandwidth: str = ""
-    verify_budget: str = "5GB"
+    verify_budget: str = "20GB"
     s3_region: str = ""
     s3_lookup: str = ""
 
@@ -236,7 +236,7 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     """When the next scheduled backup starts; 0 for a set without a schedule."""
     verified: int = 0
     read_only: bool = False
-    """Whether the last verification only read the repository, for lack of scratch space."""
+    """Whether the last verification restored less than the whole point, for lack of space or budget."""
     progress: BackupProgress | None = None
     removed: str | None = None
     """The last assignment ID of a removed application, which is reported under its identity."""

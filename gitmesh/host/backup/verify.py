@@ -1,19 +1,23 @@
-"""Verify a restore point by restoring it into scratch space and loading its dumps into throwaway servers."""
+"""Verify a restore point within a download budget, and load its dumps into throwaway servers."""
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
+
+from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import Point, SavedBucket, SavedDump
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
+from gitmesh.host.backup.batches import measure
 from gitmesh.host.backup.dumps import helper_container, remove_helper_containers, spare_bytes
 from gitmesh.host.backup.points import MANIFEST, fetch_point, parse_manifest, restored_path
-from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
+from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, literal_pattern
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.database import Database, Restored
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
@@ -22,6 +26,7 @@ from gitmesh.host.node.disks import has_free_space
 from gitmesh.host.node.programs import last_line, podman, run
 
 _CONTAINER = "gitmesh-verify"
+_MAX_SUBSETS = 256
 _START_SECONDS = 300
 _LOADED_SIZE_FACTOR = 3
 """The space that a loaded database needs with its indexes and log, relative to its dump."""
@@ -35,39 +40,100 @@ _SERVERS = {
 """Scripts that start an empty server in the directory `$0`."""
 
 
-def verify_point(
-    repository: Repository, point: Point, scratch: Path, fetch_image: Callable[[str], None] | None
-) -> bool:
-    """Verify `point`, and return whether it was fully restored. Without room, its data is only read.
+class PointVerification(Struct, frozen=True):
+    """Whether the whole point was restored, and the `cursor` for the next verification."""
 
-    Dumps are loaded only on nodes with containers, which pass `fetch_image`. Raises `BackupError`,
-    `ContainerError` and `OSError`.
+    restored: bool
+    cursor: int
+
+
+def verify_point(
+    repository: Repository,
+    point: Point,
+    scratch: Path,
+    fetch_image: Callable[[str], None] | None,
+    *,
+    budget: int,
+    cursor: int = 0,
+) -> PointVerification:
+    """Restore `point` if it fits, and spend the rest of `budget` bytes on the repository's next subset.
+
+    Dumps do not count against the budget. They are loaded only on nodes with containers, which pass
+    `fetch_image`. Raises `BackupError`, `ContainerError` and `OSError`.
     """
-    files = parse_manifest(repository.dump(point.id, f"/{MANIFEST}")).file_count
+    manifest = parse_manifest(repository.dump(point.id, f"/{MANIFEST}"))
+    recorded = {each.name: each.size for each in manifest.parts}
+    dump_sizes = {}
+    for name in manifest.databases:
+        dump_sizes[name] = recorded.get(name) or measure(repository, manifest.sources(name, point.id)).size
+    cost, files = point.size - sum(dump_sizes.values()), manifest.file_count
     # Allow each file a partly used block and a directory of its own.
     has_room = spare_bytes(scratch) > point.size + files * 8192 and has_free_space(scratch, 0, 2 * files)
-    repository.run("check", "--no-lock", *([] if has_room else ["--read-data"]))
-    if not has_room:
-        return False
-    fetched = fetch_point(repository, point.id, scratch)
-    for bucket in fetched.manifest.buckets.values():
-        _check_bucket(bucket, restored_path(scratch / "point", bucket.path))
-    for name, file in fetched.dumps.items():
-        if fetch_image is None or spare_bytes(scratch) < _LOADED_SIZE_FACTOR * file.stat().st_size:
-            return False
-        dump = fetched.manifest.databases[name]
+    restored = has_room and cost <= budget
+
+    stored = json.loads(repository.run("stats", "--no-lock", "--json", "--mode=raw-data"))["total_size"]
+    number, parts, cursor = next_subset(cursor, stored, budget - cost if restored else budget)
+    # This also reads all metadata without the node's cache, which therefore hides no damage.
+    repository.run("check", "--no-lock", f"--read-data-subset={number}/{parts}")
+
+    fetched = _check_files(repository, point, scratch) if restored else {}
+    for name, dump in manifest.databases.items():
+        copies = _LOADED_SIZE_FACTOR if name in fetched else _LOADED_SIZE_FACTOR + 1
+        if fetch_image is None or spare_bytes(scratch) < copies * dump_sizes[name]:
+            restored = False
+            continue
+        if name not in fetched:
+            repository.restore(point.id, scratch / "point", f"--include={literal_pattern(dump.path)}")
+        file = restored_path(scratch / "point", dump.path)
         fetch_image(dump.image)
-        try:
-            tables = _load_dump(dump, file, scratch / f"server-{name}")
-        except TransferError as error:
-            # Later lines may quote rows, which must not enter a report.
-            why = str(error).partition("\n")[0]
-            raise BackupError(f"the dump of {dump.name} does not load: {why}", BackupCause.DUMP) from None
-        finally:
-            remove_helper_containers(scratch)
-        if tables < dump.tables:
-            raise BackupError(f"{dump.name} has only {tables} of {dump.tables} tables", BackupCause.DUMP)
-    return True
+        _check_dump(dump, file, scratch / f"server-{name}")
+        fsops.remove(file)
+    return PointVerification(restored, cursor)
+
+
+def next_subset(cursor: int, size: int, budget: int) -> tuple[int, int, int]:
+    """Return N and T for `restic check --read-data-subset=N/T`, and the following cursor.
+
+    restic selects packs by the first byte of their ID modulo T. The cursor runs through those bytes with
+    their bits reversed. If T is a power of two, a subset is then one range, so changing T skips nothing.
+    """
+    parts = 1
+    while parts < _MAX_SUBSETS and size > parts * budget:
+        parts *= 2
+    width = _MAX_SUBSETS // parts
+    start = cursor - cursor % width
+    remainder = int(f"{start:08b}"[::-1], 2)
+    return remainder + 1, parts, (start + width) % _MAX_SUBSETS
+
+
+def _check_files(repository: Repository, point: Point, scratch: Path) -> Mapping[str, Path]:
+    """Restore a point and check its directories and buckets. Keep only the dumps, and return them."""
+    fetched = fetch_point(repository, point.id, scratch)
+    with fsops.RootDir(scratch) as root:
+        root.remove_tree("files")
+        for bucket in fetched.manifest.buckets.values():
+            folder = scratch / ("bucket" if bucket.snapshot else "point")
+            if bucket.snapshot:
+                repository.restore(bucket.snapshot, folder)
+            archive = restored_path(folder, bucket.path)
+            _check_bucket(bucket, archive)
+            root.remove_tree(str(archive.relative_to(scratch.resolve())))
+    return fetched.dumps
+
+
+def _check_dump(dump: SavedDump, file: Path, folder: Path) -> None:
+    try:
+        tables = _load_dump(dump, file, folder)
+    except TransferError as error:
+        # Later lines may quote rows, which must not enter a report.
+        why = str(error).partition("\n")[0]
+        raise BackupError(f"the dump of {dump.name} does not load: {why}", BackupCause.DUMP) from None
+    finally:
+        remove_helper_containers(folder.parent)
+    if tables < dump.tables:
+        raise BackupError(f"{dump.name} has only {tables} of {dump.tables} tables", BackupCause.DUMP)
+    with fsops.RootDir(folder.parent) as root:
+        root.remove_tree(folder.name)
 
 
 def _check_bucket(bucket: SavedBucket, file: Path) -> None:

@@ -25,7 +25,6 @@ from gitmesh.host.backup.pause import paused_containers
 from gitmesh.host.backup.points import expire_points, list_points, repository_of, retained_points
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.backup.state import (
-    SCRATCH,
     BackupTask,
     next_backup,
     permit_upgrade,
@@ -260,13 +259,16 @@ class ApplicationBackup(BackupJob):
     def _verify(self, now: int) -> None:
         points = self.state.status.points
         point = max((each for each in points if each.time < now + DAY), default=points[-1])
-        scratch = self.root.path.absolute() / SCRATCH
+        scratch = self.root.path.absolute() / self.scratch
         fetch = self._fetch_image if self.in_containers else None
-        restored = verify_point(self.repository(point.generation), point, scratch, fetch)
-        self.state.status = replace(
-            self.state.status, points=self._list(), verified=now, read_only=not restored
+        budget, cursor = self.spec.settings.verify_bytes, self.state.verify_cursor
+        result = verify_point(
+            self.repository(point.generation), point, scratch, fetch, budget=budget, cursor=cursor
         )
-        self.state.verified_point = point.id
+        self.state.status = replace(
+            self.state.status, points=self._list(), verified=now, read_only=not result.restored
+        )
+        self.state.verified_point, self.state.verify_cursor = point.id, result.cursor
 
     def _prune(self, now: int) -> None:
         points = self.state.status.points

@@ -166,7 +166,7 @@ def test_append_only_storage_accepts_points_and_refuses_expiry(data: Path, tmp_p
         point = take(repository := created(storage), data)
         with fails(BackupCause.DENIED):
             expire_points(repository, 1, {point})
-        assert verify_point(repository, point, tmp_path / SCRATCH, None)
+        assert verify_point(repository, point, tmp_path / SCRATCH, None, budget=1 << 30).restored
 
 
 @slow
@@ -204,12 +204,12 @@ def test_verification_finds_damage_with_and_without_room(
 ) -> None:
     point = take(repository, data)
     with small_disk(tmp_path / "small") as small:
-        assert not verify_point(repository, point, small, None)
+        assert not verify_point(repository, point, small, None, budget=1 << 30).restored
         pack = max(tmp_path.glob("storage/app/data/*/*"), key=os.path.getsize)
         pack.write_bytes(b"damaged" + pack.read_bytes()[7:])
         for scratch in (small, tmp_path / SCRATCH):
             with fails(BackupCause.CORRUPT):
-                verify_point(repository, point, scratch, None)
+                verify_point(repository, point, scratch, None, budget=1 << 30)
 
 
 _SETUP = {
