@@ -14,13 +14,14 @@ from zipfile import ZipFile
 
 from gitmesh import __version__
 from gitmesh.assets import asset
-from gitmesh.core.model.format_versions import release_numbers
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read, release_numbers
 from gitmesh.repo.yaml.document import read
 
 _ARCHIVES = Path(__file__).with_name("releases")
 _DEFINITION = re.compile(r"modules/([^/]+)/module\.yaml|contracts/([^/]+)\.yaml")
 _STAMP = b"# Copied from gitmesh %b. `gitmesh catalogue update` needs this line to merge later versions.\n"
 _STAMP_LINE = re.compile(rb"^# Copied from gitmesh ([0-9][\w.]*)\. .*\n?", re.MULTILINE)
+_LIVE_MARK = re.compile(rb", backup-live: (true|\[.*?\])")
 _MIN_SHARED_LINES = 0.5
 """A file with a smaller share of a bundled definition's lines only has the same name."""
 
@@ -58,6 +59,19 @@ def files_of(files: Mapping[str, bytes], main: str) -> dict[str, bytes]:
     """Return the files that belong to a definition."""
     prefix = main.removesuffix("module.yaml")
     return {path: blob for path, blob in files.items() if path.startswith(prefix)}
+
+
+def without_live_marks(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return bundled files without `backup-live`, a key that a controller running 0.3.0 refuses."""
+    return {**files, **{main: _LIVE_MARK.sub(b"", files[main]) for main in definitions(files)}}
+
+
+def readable_by(mesh_files: Mapping[str, bytes], files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return bundled `files` in the form for the release that a mesh names."""
+    settings = read("mesh.yaml", mesh_files["mesh.yaml"])[0] if "mesh.yaml" in mesh_files else None
+    if isinstance(settings, dict) and not can_read(str(settings.get("gitmesh", FIRST_RELEASE)), V0_4):
+        return without_live_marks(files)
+    return dict(files)
 
 
 def contracts_of(files: Mapping[str, bytes], main: str) -> list[str]:

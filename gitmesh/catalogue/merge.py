@@ -7,7 +7,16 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh import __version__
-from gitmesh.catalogue.bundled import files_of, origin_of, release_files, releases, stamped, unstamped
+from gitmesh.catalogue.bundled import (
+    files_of,
+    origin_of,
+    readable_by,
+    release_files,
+    releases,
+    stamped,
+    unstamped,
+    without_live_marks,
+)
 from gitmesh.images import tags
 from gitmesh.images.update import ImageLine, image_lines, with_image
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
@@ -23,8 +32,18 @@ class MergedDefinition(Struct, frozen=True):
 
 def is_outdated(files: Mapping[str, bytes], main: str) -> bool:
     """Return whether the definition was copied from an earlier release and has since changed in gitmesh."""
-    origin = origin_of(files, main)
-    return origin in releases() and files_of(release_files(origin), main) != files_of(release_files(), main)
+    if origin_of(files, main) not in releases():
+        return False
+    base, theirs = _bundled_sides(files, main)
+    return base != theirs
+
+
+def _bundled_sides(files: Mapping[str, bytes], main: str) -> tuple[dict[str, bytes], dict[str, bytes]]:
+    """Return a definition as it was copied into the mesh, and as it would be copied now."""
+    base, theirs = files_of(release_files(origin_of(files, main)), main), files_of(release_files(), main)
+    if b"backup-live" in files[main]:
+        return base, theirs
+    return without_live_marks(base), readable_by(files, theirs)
 
 
 def merge_definition(files: Mapping[str, bytes], main: str) -> MergedDefinition:
@@ -32,7 +51,8 @@ def merge_definition(files: Mapping[str, bytes], main: str) -> MergedDefinition:
     if not is_outdated(files, main):
         return MergedDefinition()
     origin = origin_of(files, main)
-    base, ours, theirs = (files_of(each, main) for each in (release_files(origin), files, release_files()))
+    base, theirs = _bundled_sides(files, main)
+    ours = files_of(files, main)
     base[main], ours[main], theirs[main] = _agree_on_images(
         main, [base.get(main, b""), unstamped(ours[main]), theirs[main]]
     )

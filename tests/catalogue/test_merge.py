@@ -83,6 +83,17 @@ def test_unedited_definitions_of_each_release_become_current(release):
         assert not merge_definition(files, main).changes
 
 
+def test_live_marks_arrive_once_the_mesh_names_a_release_that_reads_them():
+    files = stamped(release_files("0.3.0"), "0.3.0")
+    for release in ("0.3.0", "0.4.0"):
+        files["mesh.yaml"] = f"gitmesh: '{release}'\n".encode()
+        for main in definitions(files):
+            files |= merge_definition(files, main).changes
+            is_marked = release == "0.4.0" and b"backup-live" in release_files()[main]
+            assert (b"backup-live" in files[main]) is is_marked
+    assert b"backup-live" in files["modules/immich/module.yaml"]
+
+
 def test_own_module_with_a_bundled_name_is_not_a_copy():
     main = "modules/gitea/module.yaml"
     assert origin_of({main: notes()[MAIN].replace(b"notes", b"gitea")}, main) is None

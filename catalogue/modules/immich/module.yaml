@@ -19,7 +19,7 @@ requires:
   superuser: {module: secret, takes: first-start}
   queue-key: {module: secret}
   # Photos and videos. Immich cannot store them in a bucket.
-  data:      {host: directory, owner: '1000:1000', mode: '0750'}
+  data:      {host: directory, owner: '1000:1000', mode: '0750', backup-live: true}
   cluster:   {host: directory, owner: '999:999', mode: '0700'}
   # Existing photos, which appear at /photos for use as an external library.
   photos:    {host: access, allow: read, optional: true}

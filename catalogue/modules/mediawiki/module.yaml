@@ -10,7 +10,7 @@ requires:
   title:    {operator: {type: string}, default: Wiki}
   # Who can read pages. Only users can edit them.
   readers:  {operator: {enum: [users, everyone]}, default: users}
-  uploads:  {host: directory, owner: '33:33', mode: '0750'}
+  uploads:  {host: directory, owner: '33:33', mode: '0750', backup-live: true}
   http:     {host: port, listens: 80}
 containers:
   mediawiki:

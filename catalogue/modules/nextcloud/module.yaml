@@ -14,11 +14,11 @@ requires:
     redirects: ['${web:url}/apps/user_oidc/code', '${web:url}/index.php/apps/user_oidc/code']
   smtp:     {module: smtp, optional: true, trusts-certificate: true}
   # Decide before the first start: Nextcloud cannot move existing files into or out of a bucket.
-  objects:  {module: bucket, optional: true}
+  objects:  {module: bucket, optional: true, backup-live: true}
   scraped:  {module: scrape, optional: true, address: '${http:address}', path: /index.php/metrics}
   # The initial password of the user `admin`.
   admin:    {module: secret, takes: first-start}
-  data:     {host: directory, owner: '33:33', mode: '0750'}
+  data:     {host: directory, owner: '33:33', mode: '0750', backup-live: [data]}
   http:     {host: port, listens: 80}
 containers:
   nextcloud:

@@ -12,7 +12,7 @@ admin-user: admin
 requires:
   web:     {module: route, upstream: '${http:address}'}
   # Attachments expire after three hours, so adding or removing the bucket needs no migration.
-  objects: {module: bucket, optional: true}
+  objects: {module: bucket, optional: true, backup-live: true}
   scraped: {module: scrape, optional: true, address: '${metrics:address}'}
   # The password of the user `admin`. It is applied at every start, so change it with `gitmesh rotate`.
   admin:   {module: secret}

@@ -14,7 +14,7 @@ requires:
   queue-key: {module: secret}
   data:      {host: directory, owner: '1000:1000', mode: '0750'}
   # The documents. Paperless-ngx cannot store them in a bucket.
-  media:     {host: directory, owner: '1000:1000', mode: '0750'}
+  media:     {host: directory, owner: '1000:1000', mode: '0750', backup-live: true}
   # Files that you put here are imported and then deleted.
   consume:   {host: directory, owner: '1000:1000', mode: '0770'}
   export:    {host: volume}

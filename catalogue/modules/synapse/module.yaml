@@ -19,7 +19,7 @@ requires:
   key:          {module: secret, takes: never, length: 43}
   macaroon:     {module: secret}
   registration: {module: secret}
-  data:         {host: directory, owner: '991:991', mode: '0700'}
+  data:         {host: directory, owner: '991:991', mode: '0700', backup-live: [media_store]}
   http:         {host: port, listens: 8008}
   metrics:      {host: port, listens: 9000}
 containers:

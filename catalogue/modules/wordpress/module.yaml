@@ -7,7 +7,7 @@ requires:
   # The initial password of the user `admin`. Sign in at /wp-admin, and replace the placeholder email address
   # under Settings > General and in your profile.
   admin:    {module: secret, takes: first-start}
-  data:     {host: directory, owner: '33:33', mode: '0750'}
+  data:     {host: directory, owner: '33:33', mode: '0750', backup-live: [wp-content/uploads]}
   http:     {host: port, listens: 80}
 containers:
   wordpress:

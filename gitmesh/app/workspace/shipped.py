@@ -13,6 +13,7 @@ from gitmesh.catalogue.bundled import (
     files_of,
     module_path,
     origin_of,
+    readable_by,
     release_files,
     releases,
     stamped,
@@ -72,9 +73,8 @@ def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
             f"`{name}` needs gitmesh {_DEFINITIONS_NEED}, but the mesh uses an earlier release\n{fix.text}",
             fix.command,
         )
-    return stamped(files_of(files, main), release) | missing_contracts(
-        checkout, contracts_of(files, main), release
-    )
+    module = stamped(readable_by(checkout.files, files_of(files, main)), release)
+    return module | missing_contracts(checkout, contracts_of(files, main), release)
 
 
 def unused_starter_files(checkout: Checkout, name: str) -> list[str]:

@@ -7,7 +7,7 @@ requires:
   # Existing files are not migrated. Copy them with an S3 client after you add a bucket or before you remove it. In the
   # directory `data`, the bucket's attachments/, avatars/ and repo-avatars/ are under data/, lfs/ is git/lfs/, and
   # packages/, actions_log/ and actions_artifacts/ are at the top level. The files must belong to UID 1000.
-  objects:  {module: bucket, optional: true}
+  objects:  {module: bucket, optional: true, backup-live: true}
   stats:    {module: analytics-site, optional: true, domain: '${web:name}'}
   scraped:  {module: scrape-token, optional: true, address: '${http:address}'}
   sso:      {module: oidc, optional: true, redirects: ['${web:url}/user/oauth2/sso/callback']}
@@ -17,7 +17,7 @@ requires:
   jwt:      {module: secret, form: base64url, length: 43}
   # The initial password of the user `admin`. Unused if Gitea already has an administrator.
   admin:    {module: secret, takes: first-start}
-  data:     {host: directory, owner: '1000:1000', mode: '0750'}
+  data:     {host: directory, owner: '1000:1000', mode: '0750', backup-live: [data/attachments, git/lfs, packages]}
   config:   {host: directory, owner: '1000:1000', mode: '0700'}
   http:     {host: port, listens: 3000}
   ssh:      {host: port, listens: 2222, reach: public}
