@@ -137,8 +137,10 @@ def test_rows_match_files_when_read_with_plain_restic(house: LabMesh) -> None:
 def test_the_application_resumes_if_the_backup_dies_or_hangs(house: LabMesh, signal: str) -> None:
     before, paused = state(house), '[ -n "$(podman ps -qf status=paused)" ]'
     script = (
-        f"gitmesh backup run notes >/dev/null 2>&1 & until {paused}; do kill -0 $! || exit; done\n"
-        f"kill -{signal} $!; while {paused}; do sleep 1; done; kill -CONT $!; ! wait $!"
+        "gitmesh backup run notes --format json >/root/run.json 2>/dev/null &\n"
+        f"until {paused}; do kill -0 $! || exit; done\n"
+        f"kill -{signal} $!; while {paused}; do sleep 1; done; kill -CONT $!\n"
+        "! wait $! || grep -q fallback /root/run.json"
     )
     house.lab["athens"].run("sh", "-c", script, within=300)
     # The node's own retry is already due, and may have paused the application again.
