@@ -107,7 +107,7 @@ def next_subset(cursor: int, size: int, budget: int) -> tuple[int, int, int]:
 
 
 def _check_files(repository: Repository, point: Point, scratch: Path) -> Mapping[str, Path]:
-    """Restore a point and check its directories and buckets. Keep only the dumps, and return them."""
+    """Restore a point, check its directories and buckets, free their space, and return the dumps."""
     fetched = fetch_point(repository, point.id, scratch)
     with fsops.RootDir(scratch) as root:
         root.remove_tree("files")
@@ -115,9 +115,8 @@ def _check_files(repository: Repository, point: Point, scratch: Path) -> Mapping
             folder = scratch / ("bucket" if bucket.snapshot else "point")
             if bucket.snapshot:
                 repository.restore(bucket.snapshot, folder)
-            archive = restored_path(folder, bucket.path)
-            _check_bucket(bucket, archive)
-            root.remove_tree(str(archive.relative_to(scratch.resolve())))
+            _check_bucket(bucket, restored_path(folder, bucket.path))
+            root.remove_tree("bucket")
     return fetched.dumps
 
 
