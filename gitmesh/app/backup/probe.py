@@ -142,4 +142,4 @@ def _probe_sftp(storage: BackupStorage, name: str, content: bytes) -> None:
             check=False,
         )
     if done.returncode:
-        raise BackupError("; ".join(done.stderr.strip().splitlines()[-3:]))
+        raise BackupError("; ".join(done.stderr.strip().splitlines()[-2:]))

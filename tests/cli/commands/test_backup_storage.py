@@ -71,7 +71,7 @@ def test_unclear_credential_files_are_refused(tmp_path: Path, content: bytes) ->
 @pytest.mark.integration
 @pytest.mark.real
 def test_a_typo_does_not_replace_working_storage(world: World, tmp_path: Path) -> None:
-    (tmp_path / "wrong").write_text("backup:GMCANARY")
+    (tmp_path / "wrong").write_text("backup:mistyped")
     with rest_storage(tmp_path / "storage", "--append-only") as storage:
         backup(world, "enable", storage.url, "--wait=0")
         head = git(world.mesh, "rev-parse", "HEAD")
@@ -83,13 +83,12 @@ def test_a_typo_does_not_replace_working_storage(world: World, tmp_path: Path) -
             (2, "sftp:me@127.0.0.9:23/backups"),
         ):
             result = gitmesh(world, "backup", "enable", "--wait=0", *arguments)
-            print(result.output)
-            assert result.exit_code == code and "GMCANARY" not in result.output
+            assert result.exit_code == code and "mistyped" not in result.output
     assert (git(world.mesh, "rev-parse", "HEAD"), git(world.mesh, "status", "-s")) == (head, "")
     assert not any(each.is_file() for each in (tmp_path / "storage").rglob("*"))
 
 
-@pytest.mark.integration
+@pytest.mark.system
 @pytest.mark.real
 def test_s3_options_belong_to_their_server(world: World, tmp_path: Path) -> None:
     (tmp_path / "key").write_text(CREDENTIAL.text())
@@ -117,6 +116,5 @@ def test_sftp_needs_both_keys_and_a_writable_folder(tmp_path: Path) -> None:
             replace(storage, host_key=(tmp_path / "client.pub").read_text()),
             replace(storage, url=f"{storage.url}/file"),
         ):
-            with pytest.raises(BackupError) as raised:
+            with pytest.raises(BackupError):
                 probe_storage(wrong)
-            print(raised.value)

@@ -218,7 +218,7 @@ def test_data_that_a_restore_replaced_is_not_recovered(world: World) -> None:
         deploy(world)
 
     good, rejected, later = (Point(generation=1, time=at, id=f"a{at:07}"[:8]) for at in (1, 2, 2**33))
-    backup(world, "enable", URL, "--wait=0", "--no-check", "--no-check")
+    backup(world, "enable", URL, "--wait=0", "--no-check")
     assert chosen(rejected, good) == rejected
     request(1, "data", "config", "database")
     assert chosen(rejected, good) == good
@@ -257,7 +257,7 @@ def private_keys(folder: Path) -> dict[Path, set[bytes]]:
 
 @pytest.mark.parametrize("lost", [("sparta",), ("athens",), ("athens", "sparta")])
 def test_applications_that_lost_any_data_are_restored_whole(world: World, lost: tuple[str, ...]) -> None:
-    backup(world, "enable", URL, "--wait=0")
+    backup(world, "enable", URL, "--wait=0", "--no-check")
     for node in lost:
         world.edit(f"nodes/{node}.yaml", ["state"], "revoked")
     deploy(world)
