@@ -32,7 +32,6 @@ MAX_FILES = 16
 REWRITE_RATIO = 16
 """Rewrite only if new entries exceed 1/N of the stored ones. Fewer are cheaper to parse again."""
 SUFFIX = ".read"
-_READERS = ("ambiguities", "document", "fast_path", "git_artifacts", "parse", "strict", "validate")
 _LIBRARIES = ("jsonschema_rs", "ruamel.yaml", "ryaml")
 
 
@@ -107,7 +106,7 @@ def _reader_fingerprint() -> str:
     """Return a digest of the gitmesh version, schemas, parser sources and parser libraries."""
     digest = hashlib.sha256(__version__.encode())
     schemas, here = asset("schemas"), Path(__file__).parent
-    for file in (*sorted(schemas.glob("*.json")), *(here / f"{each}.py" for each in _READERS)):
+    for file in (*sorted(schemas.glob("*.json")), *sorted(here.glob("*.py"))):
         digest.update(file.read_bytes())
     for name in _LIBRARIES:
         spec = find_spec(name)

@@ -156,7 +156,9 @@ def test_unwritable_cache_folder_is_tolerated(tmp_path: Path) -> None:
 def test_changed_reader_invalidates_cache(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     path = tmp_path / "mesh.read"
     loaded(template(), path)
-    monkeypatch.setattr(caching, "_READERS", caching._READERS[1:])
+    package = shutil.copytree(Path(caching.__file__).parent, tmp_path / "yaml")
+    (package / "typography.py").write_text("")
+    monkeypatch.setattr(caching, "__file__", str(package / "cache.py"))
     caching._reader_fingerprint.cache_clear()
     try:
         assert not Cache(path)._kept
