@@ -49,6 +49,8 @@ class Database(Struct, frozen=True, kw_only=True):
     neighbours: frozenset[str]
     folder: str | None
     provider_identity: str = ""
+    extensions: tuple[str, ...] = ()
+    """The PostgreSQL extensions that the provider creates and updates for the consumer."""
 
     def check_not_fenced(self, root: RootDir) -> None:
         """During an upgrade, the container's name belongs to a temporary server whose writes are lost."""
@@ -74,6 +76,7 @@ def databases_of(declaration: Declaration) -> Iterator[Database]:
                     neighbours=others,
                     folder=folder,
                     provider_identity=spec.as_,
+                    extensions=tuple(each.asks.get("extensions", ())),
                 )
 
 
@@ -83,6 +86,7 @@ def database_at(declaration: Declaration, end: Endpoint, to: str) -> Database:
     for contract, provision in spec.provides.items():
         if server := server_of(declaration.name, declaration.assignments, end.provider, contract):
             others = frozenset(each.as_ for each in provision.consumers) - {end.location}
+            asks = next((each.asks for each in provision.consumers if each.as_ == end.location), {})
             return Database(
                 to=to,
                 name=end.location,
@@ -91,6 +95,7 @@ def database_at(declaration: Declaration, end: Endpoint, to: str) -> Database:
                 neighbours=others,
                 folder=_data_directory(spec),
                 provider_identity=spec.as_,
+                extensions=tuple(asks.get("extensions", ())),
             )
     raise TransferError(f"{end.provider} is not a database server on this node; assign it again")
 

@@ -42,12 +42,14 @@ _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
     "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
 )
-_FLOAT_COLUMNS = """SELECT HEX(table_name), HEX(column_name) FROM information_schema.columns
+FLOAT_COLUMNS = """SELECT HEX(table_name), HEX(column_name) FROM information_schema.columns
 WHERE table_schema = '{0}' AND data_type = 'float' AND numeric_scale IS NULL AND is_generated = 'NEVER'
 AND table_name NOT IN (SELECT table_name FROM information_schema.views WHERE table_schema = '{0}')"""
-_ROUNDED_ROW = (
+ROUNDED_ROW = (
     "SELECT 1 FROM `{database}`.`{table}` WHERE `{column}` <> CAST(CAST(`{column}` AS CHAR) AS FLOAT) LIMIT 1"
 )
+_INVALID_VIEWS = """SELECT HEX(table_name) FROM information_schema.views WHERE table_schema = '{0}'
+AND table_name NOT IN (SELECT table_name FROM information_schema.columns WHERE table_schema = '{0}')"""
 _SESSION_SETTINGS = (
     "autocommit = 1, completion_type = 0, max_statement_time = 0, sql_safe_updates = 0, "
     "sql_select_limit = 18446744073709551615"
@@ -108,9 +110,9 @@ def _check_no_row_limit(server: DatabaseServer, name: str) -> None:
 
 def _check_floats_survive(server: DatabaseServer, name: str) -> None:
     """Raise `RestoreError` if a FLOAT value has more than the six digits that a dump keeps."""
-    for row in _query(server, _FLOAT_COLUMNS.format(name)):
+    for row in _query(server, FLOAT_COLUMNS.format(name)):
         table, column = (bytes.fromhex(each).decode().replace("`", "``") for each in row.split())
-        if _query(server, _ROUNDED_ROW.format(database=name, table=table, column=column)):
+        if _query(server, ROUNDED_ROW.format(database=name, table=table, column=column)):
             raise RestoreError(
                 f"a dump would round values in the FLOAT column {table}.{column}\n"
                 "change the column to DOUBLE, or copy the database manually with --moved"
@@ -245,9 +247,12 @@ def _back_up_database(restore: Restore, backup_name: str, growth: int) -> str:
     """
     server, name = restore.database.server, restore.database.name
     restore.doing(f"backing up the current contents of {name}")
+    # A view on a dropped column would fail the dump, and has no data to lose.
+    invalid_views = _query(server, _INVALID_VIEWS.format(name))
+    skipped = [f"--ignore-table={name}.{bytes.fromhex(each).decode()}" for each in invalid_views]
     (folder,) = _query(server, f"CREATE DATABASE `{backup_name}`", "SELECT @@datadir")
     file = f"{folder}{backup_name}/dump.BAK"  # the server deletes .BAK files when it drops the database
-    options = (*shlex.split(WHOLE_MARIADB), f"--result-file={file}", "--databases", name)
+    options = (*shlex.split(WHOLE_MARIADB), *skipped, f"--result-file={file}", "--databases", name)
     # The dump would keep writing after `podman exec` stops, so limit it to four fifths of the free space.
     blocks = max(1, (shutil.disk_usage(restore.scratch).free - growth) * 4 // 5 // 512)
     limited = ("sh", "-c", f'trap "" XFSZ; ulimit -f {blocks}; exec "$@"', "sh")

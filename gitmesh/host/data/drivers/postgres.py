@@ -38,6 +38,8 @@ _DATABASES = "SELECT datname FROM pg_database"
 _ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
+_TRUSTED_EXTENSIONS = """SELECT name FROM pg_available_extension_versions
+JOIN pg_available_extensions USING (name) WHERE version = default_version AND trusted"""
 _ALLOWS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = '{}'"
 """A query that returns no row if the database does not exist."""
 _DEFAULT_SETTINGS_WARNING = (
@@ -92,7 +94,7 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
             "allow connections again; the restore closes open sessions itself",
             f"podman exec {server.container} psql --username={server.login} postgres -c {opens}",
         )
-    dump = PostgresDump(restore, roles)
+    dump = PostgresDump(restore, roles, _query(server, "postgres", _TRUSTED_EXTENSIONS))
     discard_dump(restore)  # left by an interrupted restore
     with ExitStack() as stack:
         if is_archive:
@@ -169,7 +171,8 @@ def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable
         f'ALTER DATABASE "{new}" OWNER TO "{name}"',
         f'REVOKE ALL ON DATABASE "{new}" FROM PUBLIC',
     )
-    before = [*_restrict_command(server), b"SET synchronous_commit = off;\n"]
+    search_path = described.search_path()
+    before = [*_restrict_command(server), b"SET synchronous_commit = off;\n", os.fsencode(search_path)]
     try:
         run_sql(server, _psql_command(server, new), chain(before, [first], contents), "\0")
     except RestoreError as error:
@@ -184,7 +187,7 @@ def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable
     with suppress(RestoreError):  # the next pull reassigns the rest and reports failures
         _query(server, new, "SET synchronous_commit = off", *reassignments)
     with suppress(RestoreError):  # index functions may fail, and autovacuum analyses later
-        _query(server, new, "SET search_path = public", "ANALYZE")
+        _query(server, new, search_path, "ANALYZE")
     _query(server, new, described.settings(new))
     return described.options is not None
 
@@ -192,7 +195,7 @@ def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable
 def _search_path_fix(restore: Restore, message: str) -> str | None:
     """Return a fix command if `message` shows that a function body could not find an object.
 
-    The load searches only `public`. From version 17, indexes and materialized views do not even search that.
+    The load uses the database's search path. From version 17, indexes and materialized views ignore it.
     """
     found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function (?:[^\s(]+\.)?"?([\w -]+)', message)
     source = f" --database={shlex.quote(restore.source)}" * (restore.source != restore.database.name)

@@ -23,6 +23,8 @@ _DATABASE_STATEMENT = re.compile(
     re.DOTALL,
 )
 _ROLE_SEARCH_PATH = re.compile(rf"ALTER ROLE ({_NAME})( SET search_path .*)", re.DOTALL)
+_SEARCH_PATH = re.compile(r' SET "?search_path"? TO (.*);\s*', re.DOTALL)
+_EXTENSION = re.compile(rf"CREATE EXTENSION (?:IF NOT EXISTS )?({_NAME})")
 _OWNER = re.compile(rf"(ALTER (.*) OWNER TO )({_NAME});\s*", re.DOTALL)
 _POLICY = re.compile(
     rf"(CREATE POLICY {_NAME} ON {_NAME}\.{_NAME}[A-Z ]*? TO )({_NAME}(?:, {_NAME})*)(.*)", re.DOTALL
@@ -49,9 +51,10 @@ _USERS_SCHEMA = re.compile(r"""(['"])\$user\1""")
 
 
 class PostgresDump:
-    """A streaming filter for one dump. `roles` are the target server's roles."""
+    """A streaming filter for one dump. `roles` and the `trusted` extensions are the target server's."""
 
-    def __init__(self, restore: Restore, roles: Collection[str]) -> None:
+    def __init__(self, restore: Restore, roles: Collection[str], trusted: Collection[str] = ()) -> None:
+        self._own_extensions = set(trusted) - set(restore.database.extensions)
         self._restore, self._roles = restore, {*roles, "PUBLIC"}
         self.options: str | None = None
         """The options of the dump's `CREATE DATABASE`, including encoding and locale."""
@@ -101,8 +104,7 @@ class PostgresDump:
             self.lacks_extensions = True
         elif self._in_source_database and not _SKIPPED_SETTING.match(statement):
             if statement.startswith(_SESSION):
-                # A function that a column or index calls may use unqualified names.
-                return statement.replace("('search_path', '',", "('search_path', 'public',")
+                return "" if "('search_path', ''," in statement else statement  # see `search_path`
             self._has_begun = self._has_begun or not _CLEAN_STATEMENT.match(statement)
             return self._rewrite_statement(statement) if self._has_begun else ""
         return ""
@@ -137,8 +139,10 @@ class PostgresDump:
         self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
         if statement.startswith("CREATE SCHEMA "):
             self._schemas.add(_unquote(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
-        elif statement.startswith("CREATE EXTENSION "):
+        elif found := _EXTENSION.match(statement):
             self.lacks_extensions = False
+            if _unquote(found[1]) in self._own_extensions:  # an extension's owner cannot be changed later
+                return f"SET ROLE {ours};\n{statement}RESET ROLE;\n"
         elif statement.startswith(_RIGHTS):
             return statement if self._roles_exist(_GRANTEE.findall(statement)) else ""
         elif found := _OWNER.fullmatch(statement):
@@ -181,6 +185,19 @@ class PostgresDump:
     def _application_role(self) -> str:
         """Return the role that owns most of the dump's tables, or ""."""
         return next((name for name, tables in self._owners.most_common(1) if tables), "")
+
+    def search_path(self) -> str:
+        """Return the statement that sets the search path for a load. It is known as early as `options`.
+
+        A function that a column or index calls may rely on the database's path, whereas the dump's own
+        statements rely on `pg_catalog` coming first.
+        """
+        schemas = "'$user'"
+        for each in self._properties:
+            if not each["role"] and (found := _SEARCH_PATH.fullmatch(each["rest"])):
+                schemas = found[1]
+        schemas = _USERS_SCHEMA.sub(f'"{self._restore.database.name}"', schemas)
+        return f"SET search_path = pg_catalog, {schemas}, public;\n"
 
     def settings(self, database: str) -> str:
         """Return the statements that apply the dump's settings, comment and grants to `database`.
