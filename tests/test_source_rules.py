@@ -27,6 +27,7 @@ IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "
 # Modules that may write files. Except for fsops, they write only temporary files or another tool's.
 MAY_WRITE: Mapping[str, str] = {
     "gitmesh.fsops": "every durable write",
+    "gitmesh.app.backup.unpack": "copies from a backup, which gitmesh never reads again",
     "gitmesh.app.demo_mesh": "the demo's own temporary folder",
     "gitmesh.app.demo_postgres": "the demo's own temporary folder",
     "gitmesh.app.demo_services": "the demo's own temporary folder",

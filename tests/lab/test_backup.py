@@ -110,6 +110,7 @@ def test_enable_backs_up_and_verifies_without_a_restart(house: LabMesh) -> None:
     house.deploy("Add notes")
     house.until("everything runs", house.is_settled, within=900)
     sql = "CREATE TABLE t AS SELECT 1 n; CREATE VIEW v AS SELECT * FROM t; CREATE PROCEDURE p() SELECT 1"
+    sql += "; CREATE TABLE prices (n float) AS SELECT 1234567 n"
     house.sh(f"podman exec hellas.mariadb.mariadb mariadb -uroot -S /tmp/socket notes_athens -e '{sql}'")
     before = state(house)
     house.sh(
@@ -131,6 +132,18 @@ def test_rows_match_files_when_read_with_plain_restic(house: LabMesh) -> None:
     files, rows = (set(re.findall(r"note\d+", house.sh(f"{opened} {each}"))) for each in commands)
     # The application writes each file before its row.
     assert rows and rows <= files and len(files - rows) <= 2
+
+
+def test_files_and_dumps_are_extracted_over_ssh(house: LabMesh) -> None:
+    before = state(house)
+    for path in ("data", "rows"):
+        house.sh(f"gitmesh restore notes --extract {path} --to ~/rescued")
+    house.sh("test -f ~/rescued/data/note1 && grep -qx note1 ~/rescued/rows.sql")
+    assert state(house) == before
+
+
+def test_rounded_floats_are_reported(house: LabMesh) -> None:
+    assert f"{APP}.more.prices.n" in json.loads(house.sh("gitmesh backup list --format json"))["uncovered"]
 
 
 @pytest.mark.parametrize("signal", ["KILL", "STOP"])

@@ -41,7 +41,7 @@ def unpack(
 
     The name appears only when everything is written. Raises `CommandError` and the errors of `contents`.
     """
-    parent, _, name = path.rpartition("/")
+    parent, slash, name = path.rpartition("/")
     result = Unpacked(folder / name)
     try:
         folder.mkdir(0o700, parents=True, exist_ok=True)
@@ -53,7 +53,7 @@ def unpack(
             )
         staging = Path(tempfile.mkdtemp(prefix="gitmesh-partial-", dir=folder)).resolve()
         try:
-            _write_items(contents, f"{parent}/", staging, result, progress)
+            _write_items(contents, parent + slash, staging, result, progress)
             _require_absent(result.destination)
             (staging / name).rename(result.destination)
         except BaseException as error:
