@@ -128,7 +128,10 @@ def test_rows_match_files_when_read_with_plain_restic(house: LabMesh) -> None:
         f"export RESTIC_PASSWORD=$(gitmesh reveal {APP}.mesh-backup-1 --now --stdout)\n"
         f"{RESTIC} --repo {URL}/notes_athens-1-$(printf %s $RESTIC_PASSWORD | sha256sum | cut -c-8)"
     )
-    commands = (f"ls {point['files']}", f"dump {point['id']} /var/cache/gitmesh/scratch/rows.sql")
+    commands = (
+        f"ls {point['files']}",
+        f"dump {point['id']} /var/cache/gitmesh/scratch/notes_athens/rows.sql",
+    )
     files, rows = (set(re.findall(r"note\d+", house.sh(f"{opened} {each}"))) for each in commands)
     # The application writes each file before its row.
     assert rows and rows <= files and len(files - rows) <= 2
@@ -161,6 +164,20 @@ def test_the_application_resumes_if_the_backup_dies_or_hangs(house: LabMesh, sig
     house.sh("gitmesh backup run notes")
     house.until("status is clean", lambda: APP not in house.causes())
     assert "unhealthy" not in house.lab["athens"].shell("journalctl -t gitmesh -o cat")
+
+
+def test_a_long_task_does_not_block_other_backups(house: LabMesh) -> None:
+    node, lock = house.lab[FIRST_NODE], "/run/gitmesh/backup/locks/postgres_delphi"
+    occupy = f"systemd-run --quiet --collect --unit=gitmesh-backup flock {lock} sleep 1800"
+    node.run("sh", "-c", f"mkdir -p {lock}; until {occupy}; do sleep 1; done", within=300)
+    try:
+        house.sh(f"gitmesh backup enable {URL} --schedule 03:00 --wait 0; gitmesh deploy")
+        log = "journalctl --unit gitmesh-backup-2 -o cat"
+        house.until("a second worker runs", lambda: "mesh: " in node.shell(log), within=600)
+    finally:
+        node.shell("systemctl stop gitmesh-backup")
+    house.sh("gitmesh backup run notes --verify")
+    assert not house.lab["athens"].shell("podman ps --all --quiet --filter=label=gitmesh.backup").strip()
 
 
 def test_memory_does_not_grow_with_the_data(house: LabMesh, record_property: Callable[..., None]) -> None:

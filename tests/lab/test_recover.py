@@ -119,7 +119,7 @@ def test_plain_restic_reads_the_backups_and_finds_no_private_key(site: Site) -> 
         "git --git-dir=mesh.git cat-file --batch-all-objects --batch > objects"
     )
     assert site.run(
-        "grep -rlx 0.txt plain/files && grep -w 0.txt plain/point/var/cache/gitmesh/scratch/database.sql"
+        "grep -rlx 0.txt plain/files && grep -w 0.txt plain/point/var/cache/gitmesh/scratch/*/database.sql"
     )
     restored = b"".join(
         each.read_bytes() for each in (site.booted[LAPTOP].home / "plain").rglob("*") if each.is_file()

@@ -40,7 +40,12 @@ _PENDING_SECONDS = 300
 _LONG_ATTEMPT_SECONDS = 3600
 _PROGRESS_SECONDS = (60, 1800)
 """The first and the longest interval between saving progress, each of which makes the node push a report."""
-RESUMABLE_CAUSES = (BackupCause.INTERRUPTED, BackupCause.UNREACHABLE, BackupCause.TIMEOUT)
+RESUMABLE_CAUSES = (
+    BackupCause.INTERRUPTED,
+    BackupCause.UNREACHABLE,
+    BackupCause.TIMEOUT,
+    BackupCause.PENDING,
+)
 
 
 class BackupJob(ABC):
@@ -97,7 +102,7 @@ class BackupJob(ABC):
                 state.pruned or self.spec.settings.append_only or BackupTask.VERIFY in state.failures
             )
             upload = state.failures.get(BackupTask.BACKUP)
-            if upload and upload.cause in RESUMABLE_CAUSES:
+            if upload and upload.cause in RESUMABLE_CAUSES and upload.count <= len(_RETRY_SECONDS):
                 may_prune = False  # it would delete the data that was uploaded so far
             times = {
                 BackupTask.BACKUP: self.backup_due(),
@@ -184,7 +189,9 @@ class BackupJob(ABC):
 def remove_scratch(root: RootDir, identity: str) -> None:
     """Remove a set's temporary files and the helper containers that use them."""
     scratch = root.path.absolute() / scratch_of(identity)
-    if has_systemd(root.path) and scratch.is_dir() and any(scratch.iterdir()):
+    if scratch.is_file():  # 0.3.0 wrote its dumps directly into the parent directory
+        root.remove(scratch_of(identity))
+    if has_systemd(root.path) and root.entries(scratch_of(identity)):
         remove_helper_containers(scratch)
     for each in (key_spool_of(identity), scratch_of(identity)):
         root.remove_tree(each)

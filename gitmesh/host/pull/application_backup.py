@@ -106,6 +106,11 @@ class ApplicationBackup(BackupJob):
             self.state.failures.pop(BackupTask.BACKUP, None)
             save_state(self.root, self.identity, self.state)
 
+    def should_stop(self) -> bool:
+        blocks_transfer = self._awaits_transfer and self.state.running == BackupTask.BACKUP
+        is_for_upgrade = self.root.exists(upgrade_request(self.identity))
+        return super().should_stop() or (blocks_transfer and not is_for_upgrade)
+
     def backup_due(self) -> int | None:
         if self.root.exists(upgrade_request(self.identity)):
             return self.state.next_pause

@@ -100,7 +100,7 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
         failure = job.state.failures.get(task)
         if failure is None or (is_running and job.state.running == task and failure.count == 1):
             continue
-        if progress and progress.task == task and failure.cause in (*RESUMABLE_CAUSES, BackupCause.PENDING):
+        if progress and progress.task == task and failure.cause in RESUMABLE_CAUSES:
             continue
         if failure.cause == BackupCause.PENDING and (
             failure.count < _PATIENCE or job.bundle.declaration.transfers

@@ -234,7 +234,7 @@ def test_a_kill_at_each_durable_step_leaves_data_and_points_intact(notes: World)
         reasons |= {each.reason for each in notes.pull("athens").conditions}
         assert deployed_files(root) == before
         assert "point" in run_on(notes, "athens")
-        assert not (root / SCRATCH).exists() and not notes.pull("athens").conditions
+        assert not any((root / SCRATCH).iterdir()) and not notes.pull("athens").conditions
     assert reasons == {Reason.BACKUP_FAILED}
     assert "point" in run_on(notes, "athens", "--verify")
 
