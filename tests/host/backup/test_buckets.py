@@ -178,7 +178,8 @@ def test_lost_data_is_downloaded_again(site):
 @pytest.mark.usefixtures("each_restic")
 def test_placeholder_is_never_saved_as_content(site, monkeypatch):
     site.back_up()
-    monkeypatch.setattr(os, "utime", lambda *_: None)  # restic then rereads it without an error
+    utime = os.utime
+    monkeypatch.setattr(os, "utime", lambda path, *_: utime(path))  # restic rereads it without an error
     with pytest.raises(BackupError) as caught:
         site.back_up()
     assert caught.value.cause is BackupCause.CORRUPT
