@@ -141,7 +141,7 @@ def _read_here(request: ExtractRequest, root: Path) -> Iterator[tuple[Extraction
 def _select_job(name: str, node: LocalNode) -> ApplicationBackup | RemovedBackup:
     kinds = (ApplicationBackup, RemovedBackup)
     jobs = {each.name: each for each in BackupWorker(node).jobs() if isinstance(each, kinds)}
-    removed = [each.name for each in jobs.values() if matching_ids(name, [each.state.status.removed])]
+    removed = [id_ for id_, job in jobs.items() if matching_ids(name, [job.state.status.removed or id_])]
     if removed and not matching_ids(name, jobs):
         return jobs[only_match(name, removed)]
     return jobs[_select_name(name, list(jobs))]

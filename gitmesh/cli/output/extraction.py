@@ -56,5 +56,5 @@ def _heading(extraction: Extraction) -> str:
 
 
 def _document(extraction: Extraction) -> dict[str, object]:
-    point = {"point": extraction.point.id, "fallback": extraction.point.fallback}
+    point = {"point": extraction.point.id, "fallback": bool(extraction.point.fallback)}
     return {"v": 1, "assignment": extraction.assignment, **point, "path": extraction.path}
