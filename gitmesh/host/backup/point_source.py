@@ -13,14 +13,18 @@ from msgspec import Struct
 from gitmesh import fsops
 from gitmesh.core.model.backup import Manifest
 from gitmesh.core.model.transfer import Storage
+from gitmesh.host.backup.batches import Extent, measure
+from gitmesh.host.backup.download import download, merge
 from gitmesh.host.backup.job import node_storage
-from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of, restored_path
-from gitmesh.host.backup.restic import BackupError, Repository, literal_pattern
-from gitmesh.host.data.drivers.base import DUMP, NotYetError, PartContext, TransferError
+from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of
+from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
+from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, TransferError
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
+from gitmesh.host.data.journal import TRANSFERS, load_state, save_state
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import without_secrets
+from gitmesh.host.node.disks import has_free_space, mount_of
 
 _UNPACKED = ".gitmesh.staging-point"
 
@@ -32,35 +36,70 @@ class PointSource(Struct, frozen=True):
     bundle: OpenedBundle
 
     def observe(self) -> int:
-        """Return 0, because restic measures only whole snapshots. The disk is watched instead."""
         with self._opened() as (repository, manifest):
             self._check_keys(repository, manifest)
-            self._locate(manifest)
-        return 0
+        return self.extent().size
+
+    def extent(self) -> Extent:
+        """Return the space that the part occupies, without downloading its content."""
+        root, file = self.context.root, f"{self._parts_folder}/{self.context.part.name}/extent.json"
+        extent = load_state(root, file, Extent)
+        if extent is None:
+            with self._opened() as (repository, manifest):
+                extent = self._recorded_extent(manifest) or measure(repository, self._sources(manifest))
+            save_state(root, file, extent)
+        return extent
 
     def export(self, into: Path, *, final: bool) -> Path:
-        if self._receipt.exists() and any(into.iterdir()):  # another part failed, and is being retried
-            return into
-        fsops.remove(self._receipt)
-        self.context.doing(f"downloading {self.context.part.name} from the backup")
-        with self._opened() as (repository, manifest), fsops.RootDir(into) as folder:
-            for entry in list(os.scandir(into)):  # restic 0.14 is not safe over a killed run's files
-                (folder.remove_tree if entry.is_dir(follow_symlinks=False) else folder.remove)(entry.name)
-            snapshot, path = self._locate(manifest)
-            try:
-                folder.make_directory(_UNPACKED, 0o700)
-                with watch_restore(into, disk_alone=True):
-                    repository.restore(snapshot, into / _UNPACKED, f"--include={literal_pattern(path)}")
-                _move_up(restored_path(into / _UNPACKED, path), into)
-            finally:
-                folder.remove_tree(_UNPACKED)
-        run_to_end("sync", "--file-system", str(into))
-        fsops.write(self._receipt, b"")
+        receipt = self.context.scratch / "downloaded"
+        if not (receipt.exists() and any(into.iterdir())):  # a later step may be repeating this one
+            fsops.remove(receipt)
+            self._download(into)
+            run_to_end("sync", "--file-system", str(into))
+            fsops.write(receipt, b"")
+        with fsops.RootDir(into) as folder:
+            folder.remove_tree(_UNPACKED)
         return into
 
+    def _download(self, into: Path) -> None:
+        name, size = self.context.part.name, self.extent().size
+
+        def show(written: int) -> None:
+            done, total = min(written, size) // 10**6, size // 10**6
+            self.context.doing(
+                f"downloaded {done:,} of {total:,} MB of {name}, {total - done:,} MB remaining"
+            )
+
+        with self._opened() as (repository, manifest), watch_restore(into, disk_alone=True):
+            restored = download(
+                repository, self._sources(manifest), into / _UNPACKED, size=size, progress=show
+            )
+        if restored.is_dir():
+            owner = restored.stat()
+            os.chown(into, owner.st_uid, owner.st_gid)
+            shutil.copystat(restored, into)
+            merge(restored, into)
+        elif restored.exists():  # a killed process may have moved it already
+            restored.rename(into / DUMP)
+
+    def _recorded_extent(self, manifest: Manifest) -> Extent | None:
+        """Return the extent in the manifest, or None if the part must be measured."""
+        name, target = self._saved_name(manifest), self.context.part.target
+        part = next((each for each in manifest.parts if each.name == name), None)
+        if part is None:  # format 0.3.0
+            return None
+        if target.kind is not Storage.DIRECTORY:
+            return Extent(part.size, manifest.buckets[name].files if name in manifest.buckets else 1)
+        # The manifest counts every hard link and no folders, which matters only if space is tight.
+        disk = Path(mount_of(Path(self.context.root.shown(target.location))))
+        is_ample = has_free_space(
+            disk, 2 * sum(each.size for each in manifest.parts), 4 * manifest.file_count
+        )
+        return Extent(part.size, part.files) if is_ample else None
+
     @property
-    def _receipt(self) -> Path:
-        return self.context.scratch / "downloaded"
+    def _parts_folder(self) -> str:
+        return f"{TRANSFERS}/{self.context.transfer.id}/parts"
 
     @contextmanager
     def _opened(self) -> Iterator[tuple[Repository, Manifest]]:
@@ -78,24 +117,37 @@ class PointSource(Struct, frozen=True):
         try:
             storage = node_storage(self.context.root, spec, secrets[spec.credential].value)
             repository = repository_of(storage, transfer.as_, point.generation, secrets[password].value)
-            yield repository, parse_manifest(repository.dump(point.location, MANIFEST))
-        except (BackupError, StoppedError) as error:
+            yield repository, self._manifest(repository)
+        except StoppedError as error:
+            raise NoSpaceError(str(error)) from None
+        except BackupError as error:
+            kind = NoSpaceError if error.cause is BackupCause.DISK_FULL else TransferError
             why = without_secrets(str(error), self.bundle)
-            raise TransferError(f"cannot read the restore point {point.location}: {why}") from None
+            raise kind(f"cannot read the restore point {point.location}: {why}") from None
 
-    def _locate(self, manifest: Manifest) -> tuple[str, str]:
-        """Return the snapshot and path of the part, whose requirement may have been renamed since."""
+    def _manifest(self, repository: Repository) -> Manifest:
+        """Return the point's manifest, which is downloaded once for all parts."""
+        root, file = self.context.root, f"{self._parts_folder}/{MANIFEST}"
+        if not root.exists(file):
+            root.write(file, repository.dump(self.context.part.source.location, MANIFEST), 0o600)
+        return parse_manifest(root.read(file))
+
+    def _sources(self, manifest: Manifest) -> list[tuple[str, str]]:
+        return manifest.sources(self._saved_name(manifest), self.context.part.source.location)
+
+    def _saved_name(self, manifest: Manifest) -> str:
+        """Return the part's name in the point, because its requirement may have been renamed since."""
         part = self.context.part
         if part.target.kind in (Storage.DATABASE, Storage.BUCKET):
             dumps = manifest.buckets if part.target.kind is Storage.BUCKET else manifest.databases
-            for dump in dumps.values():
+            for name, dump in dumps.items():
                 if dump.name == part.target.location:
-                    return part.source.location, dump.path
+                    return name
         else:
             declared = self.bundle.declaration.assignments[self.context.transfer.assignment].directories
-            for name, path in manifest.directories.items():
+            for name in manifest.directories:
                 if manifest.was.get(name, name) == (declared[part.name].was or part.name):
-                    return manifest.files, path
+                    return name
         raise TransferError(f"the restore point does not contain {part.name}")
 
     def _check_keys(self, repository: Repository, manifest: Manifest) -> None:
@@ -110,15 +162,3 @@ class PointSource(Struct, frozen=True):
                     f"{id_} was replaced after the restore point; to continue, bring back the old "
                     "value: docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"
                 )
-
-
-def _move_up(restored: Path, into: Path) -> None:
-    """Make a restored file the dump in `into`, or a restored directory `into` itself."""
-    if not restored.is_dir():
-        restored.rename(into / DUMP)
-        return
-    for entry in restored.iterdir():
-        entry.rename(into / entry.name)
-    owner = restored.stat()
-    os.chown(into, owner.st_uid, owner.st_gid)
-    shutil.copystat(restored, into)

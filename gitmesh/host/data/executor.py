@@ -15,9 +15,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.handover import OUTCOMES, Enter, next_step
-from gitmesh.core.model.transfer import Part, Transfer, TransferProgress
+from gitmesh.core.model.transfer import Part, Storage, Transfer, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
-from gitmesh.fsops import RootDir, make_directory
+from gitmesh.fsops import RootDir, make_directory, write
 from gitmesh.host.data import fence
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.base import PartContext, SourceDriver, TargetDriver, TransferError
@@ -86,7 +86,7 @@ class Executor(Struct, kw_only=True):
                 fence.stop_writers(self.root, self.transfer, self.journal.writers)
             case Phase.PROMOTED:
                 for part in self.incoming:
-                    if kept := self.target(self._context(part)).promote():
+                    if kept := self.target(self.context(part)).promote():
                         self.record(kept={**self.journal.progress.kept, part.name: kept})
         self.record(phase=step.phase, error=step.why)
 
@@ -113,7 +113,7 @@ class Executor(Struct, kw_only=True):
             if not self._folder(part, "scratch").exists():
                 continue
             try:
-                target = self.target(self._context(part))
+                target = self.target(self.context(part))
             except TransferError:  # a revert has removed the target's server
                 continue
             target.discard()
@@ -123,7 +123,7 @@ class Executor(Struct, kw_only=True):
 
     def _offer(self, part: Part, *, final: bool) -> None:
         """Export a part for another node."""
-        source, spool = self.source(self._context(part)), self._folder(part, "export")
+        source, spool = self.source(self.context(part)), self._folder(part, "export")
         if source is None:
             raise TransferError(f"{part.name} cannot be transferred to another node")
         size = self.journal.exports[part.name][1] if part.name in self.journal.exports else source.observe()
@@ -136,7 +136,10 @@ class Executor(Struct, kw_only=True):
 
     def _receive(self, part: Part, remote: RemoteExports, *, final: bool) -> None:
         """Bring a part into its target's inbox, and stage it."""
-        context, is_local = self._context(part), part.source.node == self.node
+        context, is_local = self.context(part), part.source.node == self.node
+        loaded = self._folder(part, "loaded")
+        if loaded.exists():  # a later part is resuming its download
+            return
         source, target = self.source(context) if is_local else None, self.target(context)
         origin, size = (None, 0) if is_local else remote[part.name]
         if not (final and part.source.is_live):
@@ -156,11 +159,13 @@ class Executor(Struct, kw_only=True):
                 final=final,
             )
         target.stage(final=final)
+        if part.source.kind is Storage.POINT and part.target.kind is Storage.DATABASE:
+            write(loaded, b"")
 
     def _folder(self, part: Part, name: str) -> Path:
         return self.root.path / TRANSFERS / self.transfer.id / "parts" / part.name / name
 
-    def _context(self, part: Part) -> PartContext:
+    def context(self, part: Part) -> PartContext:
         make_directory(scratch := self._folder(part, "scratch"), 0o700)
         return PartContext(
             root=self.root,
@@ -179,6 +184,8 @@ class Executor(Struct, kw_only=True):
 
 def _round(parts: list[Part], *, is_bulk: bool) -> list[tuple[Part, bool]]:
     """Return the parts to copy in a round, each with whether this is its final copy."""
+    if not any(each.source.is_live for each in parts):  # a dump that does not load should fail early
+        parts = sorted(parts, key=lambda each: each.target.kind is not Storage.DATABASE)
     return [(each, each.source.is_live != is_bulk) for each in parts if is_bulk or each.source.is_live]
 
 

@@ -23,11 +23,19 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, with_start_times
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.transfer import Offer, TransferProgress
+from gitmesh.core.model.transfer import Offer, Storage, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.host.backup.restore_space import check_restore
 from gitmesh.host.data.drivers import rsync
-from gitmesh.host.data.drivers.base import NotYetError, RehearsalError, TransferError
+from gitmesh.host.data.drivers.base import (
+    NoSpaceError,
+    NotYetError,
+    PartContext,
+    RehearsalError,
+    SourceDriver,
+    TransferError,
+)
 from gitmesh.host.data.executor import Executor, RemoteExports
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE, load_journals, load_state
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -64,7 +72,9 @@ from gitmesh.trust.secret import Secret
 _CUT_OVER_POLL_SECONDS, _POLL_SECONDS, _STUCK_POLL_SECONDS = 0.5, 2, 20
 _MAX_QUICK_POLLS = 120
 """Git hosts limit request rates, and a second matters little in a long cut-over."""
-_PROGRESS_SECONDS = 15
+_PROGRESS_SECONDS, _MAX_PROGRESS_SECONDS = 15, 120
+"""Each progress report is a push, so a long step reports less often."""
+_MAX_BACK_OFF_SECONDS = 1800
 _FOLLOW_UP_PULLS = 10
 """The pulls after a provider has moved, in which the vault and the nodes exchange new logins."""
 
@@ -74,6 +84,8 @@ def start_workers(installed: Installation, now: int, *, retry: bool) -> bool:
     with RootDir(installed.root) as root:
         before = load_journals(root)
         for id_, journal in before.items():
+            if retry:
+                root.remove(f"{VOLATILE}/{id_}/back-off")
             if retry and journal.progress.phase is Phase.ABORTED:
                 root.write(f"{VOLATILE}/{id_}/retry-{journal.progress.attempt}", b"")
             if journal.is_finished:
@@ -127,17 +139,26 @@ class _TransferWorker:
         self._peers: dict[str, TransferProgress] = {}
         self._log, self._bundle_name, self._quick_polls = log, "", 0
         self._published: object = None
-        self._shown_at = time.monotonic()
+        self._shown_at = self._entered_at = time.monotonic()
+        self._back_off = self._retry_at = 0
 
     @property
     def _own(self) -> TransferProgress:
         return self._executor.journal.progress
+
+    @property
+    def _is_downloading(self) -> bool:
+        """Return whether this is a restore whose data this node has not staged yet."""
+        is_early = self._own.phase in (Phase.PREPARING, Phase.OFFERED)
+        return is_early and self._executor.transfer.has_source(Storage.POINT)
 
     def advance(self) -> float | None:
         """Run all possible steps. Return the seconds until the next try, or None if nothing is left."""
         with suppress(BusyError, FileNotFoundError), apply_lock(self._root.path / TRANSFERS / self._id):
             if not self._load():
                 return None
+            if self._clock() < self._retry_at and self._root.exists(f"{VOLATILE}/{self._id}/back-off"):
+                return _STUCK_POLL_SECONDS
             try:
                 self._read_peers()
                 with data_lock(self._root.path, self._executor.transfer.as_):
@@ -157,6 +178,7 @@ class _TransferWorker:
         journal, name = load_journals(self._root).get(self._id), node.state.accepted_name()
         if name != self._bundle_name and (bundle := reopen(node, last_accepted(node).accepted, Notes())):
             self._bundle, self._bundle_name = bundle, name
+            self._retry_at = 0  # the deployment may fix the cause or cancel the transfer
         if journal is None or not self._bundle_name:
             return False
         self._executor = Executor(
@@ -165,11 +187,16 @@ class _TransferWorker:
             journal=replace(
                 journal, transfer=self._bundle.declaration.transfers.get(self._id, journal.transfer)
             ),
-            source=partial(source_driver, node, self._bundle),
+            source=self._source,
             target=partial(target_driver, node, self._bundle),
             doing=self._show_progress,
         )
         return True
+
+    def _source(self, context: PartContext) -> SourceDriver | None:
+        if context.part.source.kind is Storage.POINT:
+            context = replace(context, doing=self._show_download)
+        return source_driver(self._node, self._bundle, context)
 
     def _run_steps(self) -> float | None:
         while self._load():  # a revert may arrive during a long step
@@ -197,12 +224,16 @@ class _TransferWorker:
         elif copies and executor.outgoing:
             self._serve()  # let the peers copy at the same time
             self._publish()
+        remote = self._remote_exports() if copies else {}
+        if self._is_downloading and (copies or (phase is Phase.OFFERED and executor.outgoing)):
+            check_restore(executor, remote)
         self._note("copying")
-        self._shown_at = time.monotonic()
+        self._shown_at = self._entered_at = time.monotonic()
         # Let a running pull finish before the stop, or it would delay the report of that stop.
         stops = phase is Phase.STOPPED and executor.journal.writers
         with exclusive_lock(self._root.path / HOME) if stops else nullcontext():
-            executor.enter(step, self._remote_exports() if copies else {}, self._clock())
+            executor.enter(step, remote, self._clock())
+        self._back_off = 0
         self._log(f"{executor.transfer.assignment}: transfer {self._id} is {phase}")
         if copies and phase is Phase.READY:
             self._read_peers()
@@ -261,7 +292,7 @@ class _TransferWorker:
         return _STUCK_POLL_SECONDS if any(each and each.error for each in everyone) else _POLL_SECONDS
 
     def _fail(self, error: Exception) -> float:
-        """Abort a failed rehearsal or an undecided cut-over. Retry other steps after the returned delay."""
+        """Abort a failed rehearsal, a restore without space or an undecided cut-over. Retry other steps."""
         executor, fix = self._executor, isinstance(error, TransferError) and error.command
         lines = (*(str(error) or repr(error)).splitlines(), *([f"try: {fix}"] if fix else ()))
         why = without_secrets(f"on {executor.node}, {'; '.join(map(str.strip, lines))}", self._bundle)[:1000]
@@ -270,17 +301,29 @@ class _TransferWorker:
         is_down = has_reached(self._own, Phase.STOPPED) or (
             self._own.phase is Phase.READY and is_fenced(self._root.path, executor.transfer.as_)
         )
-        aborts = is_down or isinstance(error, RehearsalError)
+        places = (HOME, *(each.target.location for each in executor.incoming))
+        is_full = any(full_disks(self._root.path, places))
+        is_refused = self._is_downloading and (is_full or isinstance(error, NoSpaceError))
+        aborts = is_down or is_refused or isinstance(error, RehearsalError)
         if aborts and handover.may_give_up(executor.transfer, executor.node, self._own):
             executor.enter(Enter(Phase.ABORTED, why), {}, self._clock())
             with suppress(Exception):  # the next try reports this
                 executor.settle()
             return 0
-        places = (HOME, *(each.target.location for each in executor.incoming))
-        if self._own.phase is Phase.OFFERED and any(full_disks(self._root.path, places)):
+        if self._is_downloading:
+            self._delay_next_try()
+        elif self._own.phase is Phase.OFFERED and is_full:
             executor.discard()  # other services need the space
         executor.record(error=self._own.error or why if self._own.phase is Phase.ABORTED else why)
         return _STUCK_POLL_SECONDS
+
+    def _delay_next_try(self) -> None:
+        """Double the wait, because downloads may cost money. A try that worked for long starts it afresh."""
+        has_worked = self._clock() - self._retry_at > _MAX_BACK_OFF_SECONDS
+        doubled = 0 if has_worked else 2 * self._back_off
+        self._back_off = min(doubled or _STUCK_POLL_SECONDS, _MAX_BACK_OFF_SECONDS)
+        self._retry_at = self._clock() + self._back_off
+        self._root.write(f"{VOLATILE}/{self._id}/back-off", b"")  # `pull --retry` removes it
 
     # --- rsync between nodes ---
 
@@ -334,8 +377,28 @@ class _TransferWorker:
     def _note(self, activity: str) -> None:
         self._root.update(f"{VOLATILE}/{self._id}/activity", without_secrets(activity, self._bundle).encode())
 
+    def _is_progress_due(self) -> bool:
+        interval = _PROGRESS_SECONDS + (self._shown_at - self._entered_at) / 10
+        return time.monotonic() > self._shown_at + min(interval, _MAX_PROGRESS_SECONDS)
+
+    def _show_download(self, activity: str) -> None:
+        """Report a download, which can take days, and interrupt it once the restore is cancelled."""
+        if not self._is_progress_due():
+            return
+        running = self._executor
+        running.record(error="")  # the storage responds again
+        try:
+            self._load()
+            self._read_peers()
+            step = self._next_step()
+        finally:
+            self._executor = running
+        if isinstance(step, Enter) and step.phase in OUTCOMES:
+            raise NotYetError("stopping the download")
+        self._show_progress(activity)
+
     def _show_progress(self, activity: str) -> None:
-        if time.monotonic() > self._shown_at + _PROGRESS_SECONDS:
+        if self._is_progress_due():
             self._shown_at = time.monotonic()
             self._note(activity)
             with suppress(BusyError), apply_lock(self._root.path / HOME):  # a driver may hold this lock

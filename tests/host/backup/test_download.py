@@ -17,7 +17,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.host.backup import download as downloads
 from gitmesh.host.backup import restic_process
 from gitmesh.host.backup.batches import Extent, SnapshotEntry, divide, measure
 from gitmesh.host.backup.download import download, merge
@@ -26,7 +25,8 @@ from gitmesh.trust.secret import Secret
 from tests.host.backup.storage_servers import ADDRESS, rest_storage
 
 OUTAGE_SECONDS = int(os.environ.get("GITMESH_OUTAGE_SECONDS", "0"))
-FILE_BYTES = 100_000
+FILE_BYTES = 800_000
+"""Large enough that the five packs which restic has in transit are a small share of the data."""
 NAMES = ("a", "a b", "a.b", "a[*?\\]", "!-^", "line\nbreak", "caf\udce9", "\udcfe", "日本", ',{"path":')
 
 
@@ -49,7 +49,6 @@ class Link(socketserver.ThreadingTCPServer):
                     return
                 if sender is storage:
                     self.delivered += len(chunk)
-                    time.sleep(len(chunk) / 10e6)
                 (request if sender is storage else storage).sendall(chunk)
 
 
@@ -93,12 +92,11 @@ def contents(folder: Path) -> dict[Path, object]:
 def test_download_survives_an_outage_and_a_kill(
     linked: tuple[Repository, Link], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(downloads, "_MIN_BATCH_BYTES", 1)
     if not OUTAGE_SECONDS:
         monkeypatch.setattr(restic_process, "MAX_RETRIES", 1)
     (repository, link), data, work = linked, tmp_path / "da[t]a", tmp_path / "work"
     size = write_library(data)
-    sources = [(repository.backup(str(data)).id, str(data))]
+    sources = [(repository.backup("--pack-size=4", str(data)).id, str(data))]
     link.delivered = 0
     inodes = {each.lstat().st_ino for each in (data, *data.rglob("*"))}
     assert measure(repository, sources) == Extent(size, len(inodes))

@@ -9,9 +9,9 @@ from what is on disk. Methods raise `TransferError`, `ContainerError` or OSError
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, runtime_checkable
 
 from msgspec import Struct
 
@@ -88,6 +88,14 @@ class SourceDriver(Protocol):
 
     def export(self, into: Path, *, final: bool) -> Path:
         """Write the data into the existing folder `into` and return it, or return the data's own folder."""
+
+
+@runtime_checkable
+class PointTarget(Protocol):
+    """A target driver that can receive a part of a restore point."""
+
+    def space_needed(self, size: int, files: int) -> Mapping[Path, int]:
+        """Estimate the bytes that an export adds to each folder. `files` is 0 if it is unknown."""
 
 
 class TargetDriver(Protocol):

@@ -14,7 +14,7 @@ from gitmesh import fsops
 from gitmesh.core.model.identity import dns_label
 from gitmesh.host.adapters.base import Backend, BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.adapters.s3 import SeaweedFS
-from gitmesh.host.data.drivers.base import DUMP, NotYetError, PartContext, TransferError
+from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, TransferError
 from gitmesh.host.data.drivers.bucket_archive import (
     ArchiveWriter,
     bucket_size,
@@ -93,6 +93,11 @@ class BucketTarget(Struct, frozen=True):
         received = sum(each.lstat().st_blocks * 512 for each in self.inbox().rglob("*"))
         self._check_space(max(0, size - received) if self._shares_disk else size)
 
+    def space_needed(self, size: int, files: int) -> dict[Path, int]:
+        kept, archive = self._live_bytes(), size // files if files else 0
+        incoming = archive if self._shares_disk else size
+        return {self.context.scratch: size, self._data_folder: kept + incoming + _RESERVE_BYTES}
+
     def inbox(self) -> Path:
         fsops.make_directory(folder := self.context.scratch / "inbox", 0o700)
         return folder
@@ -129,14 +134,17 @@ class BucketTarget(Struct, frozen=True):
     def discard(self) -> None:
         """Do nothing: the archive is deleted with the scratch folder."""
 
-    def _check_space(self, incoming: int) -> None:
-        """Raise `TransferError` unless the server has room for `incoming` bytes and the kept objects."""
-        bucket, folder = dns_label(self._identity), self._data_folder
+    def _live_bytes(self) -> int:
+        bucket = dns_label(self._identity)
         with _admin_session(self.backend) as client:
-            live = bucket_size(client, bucket) if client.bucket_exists(bucket) else 0
-        needed = live + incoming + _RESERVE_BYTES
+            return bucket_size(client, bucket) if client.bucket_exists(bucket) else 0
+
+    def _check_space(self, incoming: int) -> None:
+        """Raise `NoSpaceError` unless the server has room for `incoming` bytes and the kept objects."""
+        bucket, folder = dns_label(self._identity), self._data_folder
+        needed = self._live_bytes() + incoming + _RESERVE_BYTES
         if not has_free_space(folder, needed, 0):
-            raise TransferError(f"the bucket {bucket} needs {needed // 10**6:,} MB free in {folder}")
+            raise NoSpaceError(f"the bucket {bucket} needs {needed // 10**6:,} MB free in {folder}")
 
     def _keep_previous(self, client: Minio) -> str:
         kept = f"{self._identity}_until_{self.context.started}"

@@ -12,7 +12,7 @@ from msgspec import Struct
 from gitmesh.core.model.transfer import Storage
 from gitmesh.fsops import exclusive_lock, make_directory
 from gitmesh.host.data.drivers.backup_file import open_backup
-from gitmesh.host.data.drivers.base import DUMP, NotYetError, PartContext, RehearsalError
+from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, RehearsalError
 from gitmesh.host.data.drivers.database import (
     Database,
     Restore,
@@ -24,6 +24,10 @@ from gitmesh.host.data.drivers.database import (
 from gitmesh.host.data.drivers.engines import ENGINES, DatabaseEngine
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.home import HOME
+
+
+class _ServerDiskFullError(RestoreError, NoSpaceError):
+    """A load was stopped before it filled the server's disk."""
 
 
 class DatabaseTarget(Struct, frozen=True):
@@ -50,6 +54,11 @@ class DatabaseTarget(Struct, frozen=True):
         """Wait for the consumer's login. Any size is accepted, because the disk is watched during a load."""
         if self.file is None and not self._engine.has_login(self.database):
             raise NotYetError(f"waiting for {self.database.provider} to create the login")
+
+    def space_needed(self, size: int, files: int) -> dict[Path, int]:
+        """Assume that the loaded database is as large as its dump. MariaDB also spools the dump."""
+        copies = 1 if self.database.server.adapter == "postgres" else 2
+        return {self.context.scratch: size, self._data_folder: copies * size}
 
     def inbox(self) -> Path:
         make_directory(folder := self.context.scratch / "inbox", 0o700)
@@ -101,7 +110,7 @@ class DatabaseTarget(Struct, frozen=True):
             with watch_restore(self._data_folder, disk_alone=self.file is None) as end_watch:
                 yield self._request(end_watch)
         except StoppedError as why:
-            raise RestoreError(str(why)) from None
+            raise _ServerDiskFullError(str(why)) from None
         except RestoreError as error:
             if self.file is None:
                 error.args = (without_row_data(str(error)),)

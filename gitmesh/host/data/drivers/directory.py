@@ -19,7 +19,7 @@ from gitmesh.core.data.marker import AwaitedContent, Marker, OnMount, marker_of
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.transfer import replaced_paths
 from gitmesh.fsops import RootDir
-from gitmesh.host.data.drivers.base import PartContext, TransferError
+from gitmesh.host.data.drivers.base import NoSpaceError, PartContext, TransferError
 from gitmesh.host.data.drivers.rsync import NOT_DATA, run_to_end
 from gitmesh.host.data.store import expected_in, record_delivery
 from gitmesh.host.node.disks import mount_of, rename_range
@@ -102,10 +102,13 @@ class DirectoryTarget(Struct, frozen=True):
         needed = size + min(size // 10, _MAX_RESERVE_BYTES)
         if free < needed:
             self.discard()
-            raise TransferError(
+            raise NoSpaceError(
                 f"the disk of {self.context.root.shown(self._location)} has {free // 10**6:,} MB free, but "
                 f"the copy needs {needed // 10**6:,} MB; free up space there"
             )
+
+    def space_needed(self, size: int, files: int) -> dict[Path, int]:
+        return {Path(self.context.root.shown(self._location)): size}
 
     def inbox(self) -> Path:
         root = self.context.root

@@ -1,0 +1,93 @@
+"""Refuse a restore whose parts do not fit on this node's disks together."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.core.model.transfer import Part, Storage, Transfer
+from gitmesh.host.backup.batches import Extent
+from gitmesh.host.backup.point_source import PointSource
+from gitmesh.host.data.drivers.base import NoSpaceError, PointTarget
+from gitmesh.host.data.executor import Executor, RemoteExports
+from gitmesh.host.data.journal import TRANSFERS
+from gitmesh.host.node.disks import mount_of
+
+_MAX_RESERVE_BYTES = 1 << 30
+
+
+class SpaceNeed(Struct, frozen=True):
+    """The bytes and inodes that a part will occupy in `folder`, which may not exist yet."""
+
+    part: Part
+    folder: Path
+    size: int
+    entries: int
+
+
+def check_restore(executor: Executor, remote: RemoteExports) -> None:
+    """Check the space once per attempt, before the first download. Afterwards, the disks are watched."""
+    receipt = f"{TRANSFERS}/{executor.transfer.id}/parts/space.checked"
+    if not executor.root.exists(receipt):
+        check_space(executor.transfer, _space_needs(executor, remote))
+        executor.root.write(receipt, b"")
+
+
+def _space_needs(executor: Executor, remote: RemoteExports) -> Iterator[SpaceNeed]:
+    for part in (*executor.incoming, *executor.outgoing):
+        context = executor.context(part)
+        if part.name in remote:
+            extent = Extent(remote[part.name][1], 0)
+        elif isinstance(source := executor.source(context), PointSource):
+            extent = source.extent()
+        else:
+            continue
+        if part in executor.outgoing:
+            yield SpaceNeed(part, context.scratch, extent.size, extent.entries)
+        elif isinstance(target := executor.target(context), PointTarget):
+            for folder, size in target.space_needed(extent.size, extent.entries).items():
+                yield SpaceNeed(part, folder, size, extent.entries)
+
+
+def check_space(transfer: Transfer, needs: Iterable[SpaceNeed]) -> None:
+    """Raise `NoSpaceError` with the sizes and the options if any disk is too small."""
+    by_disk: dict[int, list[SpaceNeed]] = {}
+    for need in needs:
+        by_disk.setdefault(Path(mount_of(need.folder)).stat().st_dev, []).append(need)
+    for shared in by_disk.values():
+        if shortage := _describe_shortage(shared):
+            largest = max(shared, key=lambda each: each.size).part
+            raise NoSpaceError(f"{shortage}; {_describe_options(transfer, largest)}")
+
+
+def _describe_shortage(needs: Sequence[SpaceNeed]) -> str | None:
+    disk = mount_of(needs[0].folder)
+    status, entries = os.statvfs(disk), sum(each.entries for each in needs)
+    sizes: dict[str, int] = {}
+    for each in needs:
+        last_blocks = each.entries * min(status.f_frsize, 4096)  # larger values are transfer sizes
+        sizes[each.part.name] = sizes.get(each.part.name, 0) + each.size + last_blocks
+    total, free = sum(sizes.values()), status.f_bavail * status.f_frsize
+    needed = total + min(total // 4, _MAX_RESERVE_BYTES)  # what `watch_restore` keeps free
+    if free < needed:
+        parts = ", ".join(f"{name} {size // 10**6:,} MB" for name, size in sizes.items())
+        return (
+            f"the disk at {disk} has {free // 10**6:,} MB free, but the restore needs "
+            f"{needed // 10**6:,} MB ({parts}, and a reserve)"
+        )
+    if status.f_files and status.f_favail < entries:
+        return f"the disk at {disk} has {status.f_favail:,} free inodes, but the restore needs {entries:,}"
+    return None
+
+
+def _describe_options(transfer: Transfer, largest: Part) -> str:
+    command = f"gitmesh restore {transfer.assignment} --at {largest.source.location}"
+    options = ["free up space there"]
+    if largest.target.kind is Storage.DIRECTORY:
+        options.append(f"use another disk with `{command} --place {largest.name}=PATH`")
+    if others := [f"--only {each.name}" for each in transfer.parts if each != largest]:
+        options.append(f"omit {largest.name} with `{command} {' '.join(others)}`")
+    return ", or ".join(options)

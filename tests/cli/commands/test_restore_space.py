@@ -1,0 +1,117 @@
+"""A node refuses a restore that does not fit, and backs off while the storage fails."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer, TransferPhase
+from gitmesh.fsops import RootDir
+from gitmesh.host.backup.restic import BackupError, Repository
+from gitmesh.host.backup.restore_space import SpaceNeed, check_space
+from gitmesh.host.data.drivers.base import NoSpaceError
+from gitmesh.host.data.journal import TransferJournal, load_journals
+from gitmesh.host.node.data_lock import is_fenced
+from gitmesh.host.pull import transfer_worker
+from tests.cli.commands.test_backup import APP, deploy, notes, run_on  # noqa: F401 - a fixture
+from tests.cli.commands.test_restore_point import note, pull, restore, saved  # noqa: F401 - a fixture
+from tests.real import require
+from tests.world import World, git
+
+# ruff: noqa: F811 - fixtures
+pytestmark = [pytest.mark.real, pytest.mark.in_process_git]
+
+
+@contextmanager
+def disk_at(folder: Path) -> Iterator[None]:
+    folder.mkdir(parents=True)
+    mounted = subprocess.run(["mount", "-t", "tmpfs", "-osize=2m,nr_inodes=100", "small", folder])
+    require(not mounted.returncode, "cannot mount")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", folder], check=True)
+
+
+def journal(world: World) -> TransferJournal:
+    with RootDir(world.root("athens")) as root:
+        return list(load_journals(root).values())[-1]
+
+
+@pytest.mark.parametrize(("size", "entries"), [(1_000_000, 1), (0, 60)])
+def test_parts_on_one_disk_must_fit_together(tmp_path: Path, size: int, entries: int) -> None:
+    part = Part(
+        "data", Endpoint(Storage.POINT, "athens", "1"), Endpoint(Storage.DIRECTORY, "athens", "/data")
+    )
+    transfer = Transfer(id="r1", as_="notes", assignment=APP, parts=(part,))
+    first, second, elsewhere = (SpaceNeed(part, tmp_path / at, size, entries) for at in ("a/1", "a/2", "b"))
+    with disk_at(tmp_path / "a"):
+        check_space(transfer, [first, elsewhere])
+        with pytest.raises(NoSpaceError):
+            check_space(transfer, [first, second])
+
+
+@pytest.mark.system
+@pytest.mark.usefixtures("each_restic")
+def test_refused_restore_reads_no_content_and_backups_continue(notes: World, tmp_path: Path) -> None:
+    note(notes).with_name("large").write_bytes(os.urandom(3_000_000))
+    notes.pull("athens")
+    content = max(tmp_path.glob("storage/notes*/data/*/*"), key=lambda each: each.stat().st_size)
+    content.unlink()  # any download would now fail instead of being refused
+    with disk_at(disk := notes.root("athens") / "mnt/disk"):
+        restore(notes, "--place=data=/mnt/disk/notes")
+        notes.deploy()
+        pull(notes)
+        progress = journal(notes).progress
+        assert (progress.phase, progress.attempt) == (TransferPhase.ABORTED, 1)
+        assert "3 MB" in progress.error and "--place data=" in progress.error
+        assert not any(disk.iterdir()) and not is_fenced(notes.root("athens"), "notes_athens")
+        assert "point" in run_on(notes, "athens")
+
+
+@pytest.mark.system
+def test_failing_download_backs_off_and_then_finishes(saved: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        attempts.append(saved.now)
+        raise BackupError("the storage is unreachable")
+
+    attempts: list[int] = []
+    restore(saved)
+    saved.deploy()
+    with monkeypatch.context() as outage, RootDir(saved.root("athens")) as root:
+        outage.setattr(Repository, "dump", fail)
+        saved.pull("athens")
+        attempts.clear()
+        installed, id_ = saved.installed("athens"), journal(saved).transfer.id
+        worker = transfer_worker._TransferWorker(installed, root, id_, lambda: saved.now, print)
+        for _ in range(10):
+            saved.pass_time(int(worker.advance() or 0))
+    assert [each - attempts[0] for each in attempts] == [0, 20, 60, 140]
+    assert not pull(saved) and note(saved).read_text() == "first"
+
+
+@pytest.mark.system
+def test_download_shows_progress_until_it_is_reverted(saved: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def download_slowly(repository: Repository, *_: object) -> None:
+        repository.storage.progress(1, 0)
+        shown.extend(each.message for each in saved.pull("athens").conditions)
+        git(saved.mesh, "revert", "--no-commit", "HEAD")
+        deploy(saved)
+        saved.pull("athens")
+        repository.storage.progress(2, 0)
+        pytest.fail("the download was not interrupted")
+
+    shown: list[str] = []
+    restore(saved)
+    saved.deploy()
+    with monkeypatch.context() as slow:
+        slow.setattr(transfer_worker, "_PROGRESS_SECONDS", -60)
+        slow.setattr(Repository, "restore", download_slowly)
+        saved.pull("athens")
+    assert any("MB remaining" in each for each in shown)
+    assert not pull(saved) and note(saved).read_text() == "second"
