@@ -211,8 +211,8 @@ def _new_paths(transfer: RecordedTransfer) -> Iterator[tuple[str, str, str]]:
 def _running_images(checkout: Checkout, unfinished: RecordedTransfer) -> Changes:
     """Return the changes that undo the image resets of the requests that were never carried out."""
     id_, data = unfinished.spec.assignment, next(iter(unfinished.origins.values()))
-    for _, before in request_history(checkout, id_):
-        module = before.modules.get(module_of(id_))
+    for each in request_history(checkout, id_):
+        module = each.before.modules.get(module_of(id_))
         if module and image_data_versions(module) == data.versions:
             return copy_images(checkout, module)
     return {}

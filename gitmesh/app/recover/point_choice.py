@@ -29,13 +29,13 @@ def choose_point(
 
 def _without_superseded(checkout: Checkout, id_: str, points: Iterator[Point]) -> Iterator[Point]:
     """Skip the data that the last restore replaced, in case its node was lost before the next backup."""
-    request, record = checkout.mesh.assignments[id_].restore, checkout.record
-    # Reverting a later request brings back an old entry, which restores nothing.
-    if request is None or request.request < record.restored.get(record.of(id_).as_, 0):
+    if (request := checkout.mesh.assignments[id_].restore) is None:
         yield from points
         return
 
-    requested_at = next((time for time, _ in request_history(checkout, id_)), 0)
+    # A revert can bring back an old entry, which then restores nothing.
+    history = request_history(checkout, id_)
+    requested_at = min((each.time for each in history if each.request == request), default=0)
     superseded, restored = list[Point](), list[Point]()
     for point in points:
         if point.id == request.point[: len(point.id)]:

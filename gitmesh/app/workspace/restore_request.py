@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
@@ -17,7 +18,7 @@ from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Container, Mesh, Module
+from gitmesh.core.model.mesh import Container, Mesh, Module, RestoreRequest
 from gitmesh.core.resolve.backups import dumped_requirements, exclusions
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
@@ -39,20 +40,29 @@ def put_restore_request(draft: AssignmentDraft, point: Point, request: int, part
     draft.put(["restore"], {**selected, "only": list(parts), "request": request})
 
 
-def request_history(checkout: Checkout, id_: str) -> Iterator[tuple[int, Mesh]]:
-    """Yield when each of the application's restores was requested, and the mesh before it, newest first."""
+class PastRequest(Struct, frozen=True):
+    """A restore request, when it reached main, and the mesh `before` it."""
+
+    request: RestoreRequest
+    time: int
+    before: Mesh
+
+
+def request_history(checkout: Checkout, id_: str) -> Iterator[PastRequest]:
+    """Yield the application's restore requests, newest first."""
     identity = checkout.record.of(id_).as_
 
-    def last_request(mesh: Mesh) -> int:
+    def request_in(mesh: Mesh) -> RestoreRequest | None:
         own = (each for each in mesh.assignments.values() if identity_of(each, None) == identity)
-        return next((each.restore.request for each in own if each.restore), 0)
+        return next((each.restore for each in own), None)
 
     options = ("--first-parent", "--min-parents=1", "--no-show-signature", "--format=%ct %H", "-Grequest")
     log = OperatorClone(checkout.folder).git("log", *options, "--", f"assignments/*/{module_of(id_)}.yaml")
     for time, commit in map(str.split, log.splitlines()):
         before = open_mesh(checkout.folder, f"{commit}^").mesh
-        if last_request(open_mesh(checkout.folder, commit).mesh) > last_request(before):
-            yield int(time), before
+        old, new = request_in(before), request_in(open_mesh(checkout.folder, commit).mesh)
+        if new and (old is None or new.request > old.request):
+            yield PastRequest(new, int(time), before)
 
 
 def data_nodes(checkout: Checkout, id_: str) -> dict[str, str]:

@@ -20,6 +20,7 @@ from gitmesh.app.recover.old_nodes import is_gone
 from gitmesh.app.recover.plan import RecoverOptions, _clone_backup, _plan
 from gitmesh.app.recover.point_choice import choose_point
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import Point
 from gitmesh.host.backup.job import BackupJob
@@ -208,17 +209,18 @@ def test_yes_confirms_an_unverified_node_with_a_warning(
     assert done.exit_code == 0 and "delphi" in done.stderr, done.output
 
 
-def test_data_that_a_restore_replaced_is_not_recovered(world: World) -> None:
+def test_data_that_a_restore_replaced_is_not_recovered(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def chosen(*points: Point) -> Point | None:
         return choose_point(open_mesh(world.mesh), "gitea@athens", iter(points), lambda *_: False)
 
     def request(number: int, *only: str) -> None:
         entry = {"point": good.id, "request": number, "only": list(only)}
         world.edit("assignments/athens/gitea.yaml", ["restore"], entry)
-        deploy(world)
+        monkeypatch.setenv("GIT_COMMITTER_DATE", f"@{number * 10**9} +0000")
+        OperatorClone(world.mesh).commit("Restore", ["."])
 
-    good, rejected, later = (Point(generation=1, time=at, id=f"a{at:07}"[:8]) for at in (1, 2, 2**33))
-    backup(world, "enable", URL, "--wait=0", "--no-check")
+    good, rejected, later = (Point(generation=1, time=at, id=f"a{at:07}"[:8]) for at in (1, 2, 10**9 + 1))
+    git(world.mesh, "fetch", "-q")
     assert chosen(rejected, good) == rejected
     request(1, "data", "config", "database")
     assert chosen(rejected, good) == good
@@ -228,7 +230,7 @@ def test_data_that_a_restore_replaced_is_not_recovered(world: World) -> None:
     request(2, "config")
     assert chosen(rejected, good) == rejected
     git(world.mesh, "revert", "--no-edit", "HEAD")
-    assert chosen(rejected, good) == rejected
+    assert chosen(later, rejected, good) == later
 
 
 def test_yes_is_no_consent_to_a_fallback_point(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
