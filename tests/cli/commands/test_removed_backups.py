@@ -1,0 +1,130 @@
+"""Backups after their application is removed, on folder nodes with real restic and a REST server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.refusal import Code
+from gitmesh.vault.local_reveal import UnknownSecretError, value_in_use
+from tests.cli.commands.test_backup import APP, DATA, URL, backup, declared, deploy, gitmesh, notes  # noqa: F401 - a fixture
+from tests.cli.commands.test_restore_point import note
+from tests.world import World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+IDENTITY, REQUEST = "notes_athens", "backups.notes-athens"
+
+
+def change(world: World, *command: str) -> None:
+    result = gitmesh(world, *command)
+    assert result.exit_code == 0, result.output
+    deploy(world)
+    world.pull("delphi")
+    world.pull("athens")
+
+
+def secret(world: World, name: str) -> bytes:
+    return value_in_use(world.root("delphi"), world.files("refs/gitmesh/node/delphi"), name).reveal()
+
+
+def refusals(world: World) -> set[Code]:
+    return {each.code for each in open_mesh(world.mesh).resolve()[1]}
+
+
+def purge_data(world: World) -> None:
+    (orphan,) = open_mesh(world.mesh).record.orphans
+    change(world, "purge", orphan)
+    change(world, "purge", orphan, "--done")
+    assert not note(world).exists()
+
+
+@pytest.fixture
+def removed(notes: World) -> World:  # noqa: F811 - a fixture
+    """A mesh without its application, whose note read "first" at the backup and "second" at the removal."""
+    notes.pull("athens")
+    note(notes).write_text("second")
+    notes.write("modules/idle/module.yaml", "module: idle\n")  # so that athens keeps an assignment
+    notes.write("assignments/athens/idle.yaml", "{}\n")
+    deploy(notes)
+    change(notes, "unassign", "notes")
+    return notes
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("is_purged", "node"), [(False, "athens"), (False, "sparta"), (True, "athens")])
+def test_removed_application_is_listed_extracted_and_restored(
+    removed: World, tmp_path: Path, is_purged: bool, node: str
+) -> None:
+    if is_purged:
+        purge_data(removed)
+    listed = backup(removed, "list", "notes")["removed"][IDENTITY]
+    (point,) = listed["points"]
+    assert listed["assignment"] == APP and point["id"] in gitmesh(removed, "backup", "list", "notes").stdout
+    assert APP in gitmesh(removed, "backup", "list").stdout
+    assert not any("mesh-backup" in each for each in declared(removed, "athens").secrets)
+    extract = ("--extract=data/note", f"--to={tmp_path / 'out'}", f"--root={removed.root('delphi')}")
+    gitmesh(removed, "restore", "notes", *extract)
+    assert [each.read_text() for each in tmp_path.glob("out/**/note")] == ["first"]
+    for _ in range(2):  # as after Ctrl-C
+        result = gitmesh(removed, "restore", f"notes@{node}", "-y", "--wait=0")
+        assert result.exit_code == 0, result.output
+    assert open_mesh(removed.mesh).mesh.assignments[f"notes@{node}"].restore.request == 1
+    removed.deploy()
+    for each in ("delphi", "athens", node):
+        removed.pull(each, removed.pass_time(61))
+    assert [each.message for each in removed.pull(node).conditions] == []
+    assert (removed.root(node) / DATA / "note").read_text() == "first"
+    copies = [each.read_text() for each in removed.root("athens").glob(f"{DATA}*/note")]
+    assert ("second" in copies) != is_purged
+    assert not backup(removed, "list")["removed"]
+
+
+@pytest.mark.real
+def test_backups_and_keys_are_deleted_only_on_request(removed: World, tmp_path: Path) -> None:
+    purge_data(removed)
+    assert gitmesh(removed, "purge", "--backups", "notes").exit_code == 0
+    assert IDENTITY in gitmesh(removed, "plan").stdout
+    deploy(removed)
+    config = next(tmp_path.glob("storage/notes*/config"))
+    intact = config.read_bytes()
+    config.write_bytes(bytes(len(intact)))
+    assert removed.pull("delphi").conditions
+    removed.deploy()
+    removed.pull("delphi")
+    assert secret(removed, f"{APP}.mesh-backup-1") and list(tmp_path.glob("storage/notes*/data/*/*"))
+    config.write_bytes(intact)
+    assert not removed.pull("delphi", removed.pass_time(120)).conditions
+    assert not list(tmp_path.glob("storage/notes*/data/*/*"))
+    assert f"gitmesh purge {REQUEST} --done" in gitmesh(removed, "status").stdout
+    change(removed, "purge", REQUEST, "--done")
+    assert not backup(removed, "list")["removed"]
+    for name in ("mesh-backup-1", "key"):
+        with pytest.raises(UnknownSecretError):
+            secret(removed, f"{APP}.{name}")
+
+
+@pytest.mark.real
+@pytest.mark.rule("C3")
+def test_new_identity_inherits_no_secret_of_the_backups(removed: World) -> None:
+    old = secret(removed, f"{APP}.mesh-backup-1")
+    purge_data(removed)
+    removed.write("assignments/athens/notes.yaml", "as: other\n")
+    deploy(removed)
+    removed.pull("delphi")
+    assert secret(removed, f"{APP}.mesh-backup-1") != old
+    assert backup(removed, "list", IDENTITY)["removed"][IDENTITY]["points"]
+    assert gitmesh(removed, "restore", IDENTITY, "-y").exit_code == 1
+    assert not git(removed.mesh, "status", "-s")
+
+
+def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:
+    backup(world, "enable", URL, "--no-check", "--wait=0")
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+    assert gitmesh(world, "purge", "--backups", "gitea").exit_code and not git(world.mesh, "status", "-s")
+    world.write("purges.yaml", "[backups.gitea-athens]\n")
+    assert refusals(world) == {Code.PURGE_REFUSED}
+    (world.mesh / "assignments/athens/gitea.yaml").unlink()
+    assert Code.PURGE_REFUSED in refusals(world)
