@@ -22,6 +22,7 @@ from urllib.parse import quote, urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh import fsops
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.backup.restic_process import NO_BUCKET, AbandonedError, ResticOutput, tail_of
 from gitmesh.trust.secret import Secret
@@ -209,21 +210,21 @@ class Repository(Struct, frozen=True):
             yield
             return
         unfinished = self.storage.cache / f"{self.name}.unfinished"
-        unfinished.parent.mkdir(0o700, parents=True, exist_ok=True)
+        fsops.make_directory(unfinished.parent, 0o700)
         try:
             if unfinished.exists():
                 self.run(*(("repair", "index") if restic_version() >= (0, 16) else ("rebuild-index",)))
         except BackupError as error:  # the upload also works without the index
             if error.cause in (BackupCause.UNREACHABLE, BackupCause.TIMEOUT):
                 raise
-        unfinished.touch()
+        fsops.write(unfinished, b"")
         try:
             yield
         except BackupError as error:
             if error.cause is BackupCause.UNREADABLE:  # restic saved and indexed the other files
-                unfinished.unlink(missing_ok=True)
+                fsops.remove(unfinished)
             raise
-        unfinished.unlink(missing_ok=True)
+        fsops.remove(unfinished)
 
     @contextmanager
     def _start(
@@ -261,9 +262,10 @@ class Repository(Struct, frozen=True):
                 environment["RESTIC_PROGRESS_FPS"] = "1"
             turns = None
             if takes_turns and limit == LONG_SECONDS and storage.bytes_per_second and storage.cache:
-                storage.cache.mkdir(0o700, parents=True, exist_ok=True)
                 lock = storage.cache / ("upload.lock" if is_backup else "download.lock")
-                turns = stack.enter_context(lock.open("ab"))
+                fsops.make_directory(lock, 0o700)
+                turns = os.open(lock, os.O_RDONLY)
+                stack.callback(os.close, turns)
             process = subprocess.Popen(
                 [_program(), "--quiet", *_storage_options(storage), *options, *arguments],
                 env={**inherited, **environment},

@@ -50,7 +50,7 @@ class ResticOutput(io.RawIOBase):
 
     Progress is taken from the kernel's counters, because restic reports none for most commands. `on_second`
     receives the bytes written so far. With `is_status`, the output itself does not count as progress.
-    Processes with the same `turns` file share one bandwidth limit.
+    Processes whose `turns` are descriptors of the same directory share one bandwidth limit.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class ResticOutput(io.RawIOBase):
         *,
         limit: float,
         is_status: bool,
-        turns: IO[bytes] | None,
+        turns: int | None,
         on_second: Callable[[int], None],
         on_exit: Callable[[int], None],
     ) -> None:
@@ -129,7 +129,7 @@ class ResticOutput(io.RawIOBase):
             cpu=(int(user) + int(system)) / os.sysconf("SC_CLK_TCK"),
         )
 
-    def _await_turn(self, turns: IO[bytes]) -> None:
+    def _await_turn(self, turns: int) -> None:
         """Suspend restic while another one uses the bandwidth. A running restic's limit cannot be changed."""
         fcntl.flock(turns, fcntl.LOCK_UN)
         time.sleep(0.05)  # lets a waiting process take the lock

@@ -13,9 +13,9 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.host.backup import restic_process
-from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, restic_version
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository, restic_version
 from gitmesh.trust.secret import Secret
-from tests.host.backup.storage_servers import ADDRESS, rest_storage
+from tests.host.backup.storage_servers import ADDRESS, CREDENTIAL, rest_storage
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.usefixtures("each_restic")]
 MIB = 1 << 20
@@ -117,3 +117,16 @@ def test_restore_keeps_holes_and_needs_few_requests(repository: Repository, tmp_
         assert output.read(3) == bytes(3)
     with pytest.raises(BackupError), repository.stream("dump", "--no-lock", saved.id, "/absent") as output:
         output.read()
+
+
+def test_s3_region_reaches_the_storage() -> None:
+    with socket.create_server((ADDRESS, 0)) as server:
+        server.settimeout(60)
+        url = f"s3:http://{ADDRESS}:{server.getsockname()[1]}/bucket"
+        storage = BackupStorage(url, CREDENTIAL, s3_region="hellas-1", s3_lookup="path")
+        with (
+            Repository(storage, "app", Secret("password")).stream("cat", "config"),
+            server.accept()[0] as client,
+        ):
+            request = client.recv(1 << 16)
+    assert b" /bucket/" in request and b"/hellas-1/s3/aws4_request" in request
