@@ -216,7 +216,7 @@ def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool)
         checkout.folder,
         lambda cache: _fetch_refs(cache, origin, mailbox if mail else "", mesh.branch, access),
     )
-    history = partial(fetch_missed, checkout.folder, origin, f"refs/heads/{mesh.branch}", access)
+    history = partial(fetch_missed, checkout.folder, origin, f"refs/heads/{mesh.branch}", access=access)
     return replace(_verify_published(checkout, *fetched), history=history)
 
 

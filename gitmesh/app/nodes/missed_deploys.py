@@ -22,14 +22,14 @@ _MAX_DEPLOYS = 20
 """Enough history to tell whether a wait is overdue."""
 
 
-class PastDeploy(Struct, frozen=True):
+class MissedDeploy(Struct, frozen=True):
     """An earlier deployment, with the digest of one node's declaration."""
 
     issued: int
     declaration_sha256: str
 
 
-HistoryReader = Callable[[Deploy, Report], Sequence[PastDeploy]]
+HistoryReader = Callable[[Deploy, Report], Sequence[MissedDeploy]]
 """Returns the deployments between the reported and the current one, newest first."""
 
 
@@ -49,7 +49,7 @@ def unanswered_since(
     return since
 
 
-def read_missed(cache: Path, tip: str, current: Deploy, report: Report) -> list[PastDeploy]:
+def read_missed(cache: Path, tip: str, current: Deploy, report: Report) -> list[MissedDeploy]:
     """Read the missed deployments from a repository that has the deploy branch at `tip`."""
     commits = first_parents(cache, tip)[:_MAX_DEPLOYS]
     deploys = files_at(cache, [f"{each}:deploy.json" for each in commits])
@@ -59,18 +59,18 @@ def read_missed(cache: Path, tip: str, current: Deploy, report: Report) -> list[
         deploy = read_unverified(blob or b"", DocumentKind.DEPLOY, size_limits.HEAD)
         # The chain of digests from the signed current deployment authenticates each time.
         if deploy.digest == wanted and deploy.payload["seq"] > report.deploy_seq and declaration:
-            missed.append(PastDeploy(deploy.payload["issued"], digest(declaration)))
+            missed.append(MissedDeploy(deploy.payload["issued"], digest(declaration)))
             wanted = deploy.payload["prev"]
     return missed
 
 
 def fetch_missed(
-    clone: Path, origin: str, ref: str, access: Access, current: Deploy, report: Report
-) -> list[PastDeploy]:
+    clone: Path, origin: str, ref: str, current: Deploy, report: Report, *, access: Access
+) -> list[MissedDeploy]:
     """Like `read_missed`, but from the clone's shallow cache, which is deepened if necessary."""
     depth = min(current.seq - report.deploy_seq, _MAX_DEPLOYS)
 
-    def read(cache: Path) -> list[PastDeploy]:
+    def read(cache: Path) -> list[MissedDeploy]:
         with suppress(RepoError):  # a temporary cache is empty
             if len(first_parents(cache, ref)) >= depth:
                 return read_missed(cache, ref, current, report)
