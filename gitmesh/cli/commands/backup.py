@@ -194,7 +194,8 @@ def run(
         click.echo(json.dumps({"v": 1, "results": results}))
     for each in results if form != "json" else ():
         if point := each.get("point"):
-            _print([f"{each['name']}: saved restore point {point['id']} ({format_size(point['size'])})"])
+            kind = "fallback" if point.get("fallback") else "restore"
+            _print([f"{each['name']}: saved {kind} point {point['id']} ({format_size(point['size'])})"])
         else:
             _progress(f"error: {each['name']}: {each['error']}")
     if any(codes) or any("error" in each for each in results):
