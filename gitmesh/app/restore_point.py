@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.backup.reassign import find_restore_subject
+from gitmesh.app.backup.select_point import select_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.nodes.await_restore import is_running, restore_phase
 from gitmesh.app.nodes.mesh_status import collect_status
@@ -31,16 +30,13 @@ from gitmesh.app.workspace.restore_request import (
 )
 from gitmesh.app.workspace.save_edits import Changes, write_changes
 from gitmesh.core.data.receipts import pending_restore
-from gitmesh.core.model.backup import DAY, Point
+from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import RecordedTransfer
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.core.resolve.upgrades import image_data_versions
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.wording import in_utc
-
-_POINT_ID = re.compile(r"[0-9a-f]{4,}")
-_COMPACT_DATE = re.compile(r"20\d\d[01]\d[0-3]\d")
 
 
 class RestoreOptions(Struct, frozen=True, kw_only=True):
@@ -66,32 +62,6 @@ class PointRestore(Struct, frozen=True, kw_only=True):
     last_consistent: Point | None
     """The alternative to a fallback point."""
     is_reassigned: bool = False
-
-
-def select_point(name: str, points: Sequence[Point], at: str | None) -> Point:
-    """Return the point whose ID starts with `at`, or the last one up to that time. Raises `UsageError`."""
-    if at is None:
-        return max(points)
-    if named := [each for each in points if len(at) >= 4 and each.id.startswith(at)]:
-        if len(named) > 1:
-            raise UsageError(f"several restore points start with `{at}`", f"gitmesh backup list {name}")
-        return named[0]
-    if _POINT_ID.fullmatch(at) and not _COMPACT_DATE.fullmatch(at):
-        raise UsageError(f"{name} has no restore point with the ID `{at}`", f"gitmesh backup list {name}")
-    text = at.removesuffix("UTC").strip()
-    try:
-        time = datetime.fromisoformat(text)
-    except ValueError:
-        raise UsageError(
-            "--at takes at least four characters of an ID, a date or a time, such as '2027-01-31 18:00'",
-            f"gitmesh backup list {name}",
-        ) from None
-    # A date includes its whole day, and a time as listed includes its whole minute.
-    precision = DAY if len(text) <= len("2027-01-31") else 1 if text[16:17] == ":" else 60
-    end = time.replace(tzinfo=time.tzinfo or UTC).timestamp() + precision
-    if not (earlier := [each for each in points if each.time < end]):
-        raise UsageError(f"no restore point is that old; the oldest is from {in_utc(min(points).time)}")
-    return max(earlier)
 
 
 def request_restore(

@@ -23,12 +23,12 @@ from msgspec.structs import replace
 
 from gitmesh.app.backup.removed import find_removed
 from gitmesh.app.backup.run import select_sets
+from gitmesh.app.backup.select_point import select_point
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids, only_match
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.mesh_status import collect_status
 from gitmesh.app.nodes.ssh import check_login, gitmesh_words, root_command
-from gitmesh.app.restore_point import select_point
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import node_of
 from gitmesh.fsops import RootDir
