@@ -171,6 +171,16 @@ def test_site_returns_after_all_machines_are_destroyed(site: Site, record_proper
     )
 
 
+def test_removed_application_is_restored_with_its_database(site: Site) -> None:
+    before, after = site.take_point()
+    site.run("cd example && gitmesh unassign gitea --sync")
+    is_listed = "gitmesh backup list gitea | grep '^gitea_.*manual'"
+    site.run(f"cd example; for _ in $(seq 60); do {is_listed} && exit; sleep 5; done; exit 1")
+    site.run("cd example && gitmesh restore gitea --yes")
+    site.assert_restored(before, after)
+    site.await_health()
+
+
 def test_mesh_on_a_forge_is_recovered_through_pull_requests(site: Site) -> None:
     with in_network_of(site.booted.network.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
         (site.booted[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
