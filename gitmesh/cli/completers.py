@@ -109,7 +109,8 @@ def data_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the directories, databases and buckets of the typed NAME."""
     from gitmesh.core.data.requirements import stateful_requirements
 
-    module = mesh.modules[module_of(ctx.params["name"])]
+    # Click leaves the arguments unparsed while an option lacks its value.
+    module = mesh.modules[module_of(ctx.params.get("name") or ctx.args[0])]
     names = stateful_requirements(module, mesh.contracts)
     return (name for name in names if module.requires[name].contract != "secret")
 
