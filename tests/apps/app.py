@@ -32,7 +32,15 @@ class App:
 
     def exec(self, container: str, *command: str) -> str:
         """Run a command in one of the application's containers, and return its output."""
-        return self.site.sh(shlex.join(["podman", "exec", f"hellas.{self.module}.{container}", *command]))
+        words = ["podman", "exec", f"hellas.{self.module}.{container}", *command]
+        return self.enter(shlex.join(words))
+
+    def enter(self, script: str) -> str:
+        """Run a script that enters a container. podman refuses with 255 while a backup has paused it."""
+        attempt = f'output=$({script} 2>&1) && code=0 || code=$?; [ "$code" = 255 ] || break'
+        return self.site.sh(
+            f'for _ in $(seq 40); do {attempt}; sleep 1; done; printf %s "$output"; exit $code'
+        )
 
     def browser(self) -> Browser:
         """Return a new anonymous session."""

@@ -12,7 +12,7 @@ def check_first_visit(app: App) -> None:
 
 
 def write(app: App, text: str) -> None:
-    app.site.sh(f"echo {_PASSWORD} | gitmesh exec radicale -- set-password {_USER}")
+    app.enter(f"echo {_PASSWORD} | gitmesh exec radicale -- set-password {_USER}")
     card = f"BEGIN:VCARD\r\nVERSION:3.0\r\nUID:friend\r\nFN:{text}\r\nN:{text};;;;\r\nEND:VCARD\r\n"
     checked(_log_in(app).put(f"/{_USER}/contacts/", data=card, headers={"Content-Type": "text/vcard"}))
 
