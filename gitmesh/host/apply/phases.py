@@ -279,7 +279,8 @@ class _AssignmentRun:
         self._prepare(self._runtime.fetch)
         if not self._filled.containers:
             self.held = not self._try("jobs", partial(self._runtime.fetch_for_jobs, self._filled))
-        if self._before.digest and not self.held:
+        was_applied = self._before.digest or self._before.bundle  # a held run clears the digest
+        if was_applied and not self.held:
             self.held = not self._try("its data", partial(require_restore_point, self._root, self._filled))
         # Ask for the old version to be stopped only after the new image is available.
         self.held = self.held or awaits_upgrade(
