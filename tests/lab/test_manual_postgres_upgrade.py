@@ -212,7 +212,7 @@ def test_old_server_restarts_after_an_interruption(house: LabMesh, how: str) -> 
 def test_old_server_is_blocked_after_migration_until_a_revert(house: LabMesh) -> None:
     run_sql(house, "DROP TABLE odd")
     output = house.sh(UPGRADE)
-    assert output.splitlines()[-1].strip() == FINISH.splitlines()[0]
+    assert output.splitlines()[-1].strip() == FINISH.splitlines()[0].replace("@", " ")
     assert re.findall("not migrated: .*/(.*)", output) == ["postgresql.auto.conf"]
     assert "not migrated: ALTER ROLE ALL SET DateStyle" in output
     assert house.sh(UPGRADE).splitlines() == output.splitlines()[-2:], "once more, it says what comes next"
