@@ -57,6 +57,8 @@ class ExtractRequest(Struct, frozen=True):
     path: str
     at: str | None
     is_listing: bool
+    skip: int = 0
+    """The number of items that an interrupted run has already written."""
 
 
 class Extraction(Struct, frozen=True):
@@ -124,7 +126,9 @@ def _read_here(request: ExtractRequest, root: Path) -> Iterator[tuple[Extraction
         try:
             with closing(PointReader(job.repository(point.generation), point, root / BACKUP_CACHE)) as reader:
                 path = reader.normalise(request.path)
-                size, contents = (0, reader.list_folder(path)) if request.is_listing else reader.read(path)
+                size, contents = (
+                    (0, reader.list_folder(path)) if request.is_listing else reader.read(path, request.skip)
+                )
                 yield Extraction(job.state.status.removed or job.name, point, path, size), contents
         except PathMissingError as error:
             listing = ["gitmesh", "restore", job.name, "--at", point.id, "--extract", error.nearest or "/"]
@@ -150,6 +154,7 @@ def _select_job(name: str, node: LocalNode) -> ApplicationBackup | RemovedBackup
 @contextmanager
 def _read_over_ssh(request: ExtractRequest, route: access.Route) -> Iterator[tuple[Extraction, Contents]]:
     options = [f"--extract={request.path}", f"--send={'list' if request.is_listing else 'content'}"]
+    options.append(f"--skip={request.skip}")
     if request.at is not None:
         options.append(f"--at={request.at}")
     command = root_command(route, gitmesh_words(["restore", *options, "--", request.name]), ())

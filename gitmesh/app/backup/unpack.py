@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct, json
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
@@ -23,81 +25,113 @@ from gitmesh.report.safe import safe
 _BAD_NAME = {errno.EEXIST, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EILSEQ, errno.EPERM}
 """The errors for a name or link that the file system cannot hold, such as `A` beside `a` on macOS."""
 _SPARE_INODES = 1000
+_STAGING_PREFIX = "gitmesh-partial-"
 
 
-class Unpacked(Struct):
-    """The new file or folder, with the number and bytes of its regular files."""
+class Unpacked(Struct, frozen=True):
+    """The `items` of a `point` that were handled so far, with the number and bytes of the written files."""
 
-    destination: Path
+    point: str = ""
+    items: int = 0
     files: int = 0
     size: int = 0
     skipped: int = 0
 
 
-def unpack(
-    contents: Contents, path: str, size: int, folder: Path, progress: Callable[[int], None]
-) -> Unpacked:
-    """Create `folder/NAME` from the `size` bytes of a point's `path`, whose last part is NAME.
+class Unpacker:
+    """Writes into `folder`, and continues after what an interrupted run of the same `request` has `done`."""
 
-    The name appears only when everything is written. Raises `CommandError` and the errors of `contents`.
-    """
-    parent, slash, name = path.rpartition("/")
-    result = Unpacked(folder / name)
-    try:
-        folder.mkdir(0o700, parents=True, exist_ok=True)
-        _require_absent(result.destination)
-        if size > (spare := spare_bytes(folder)):
-            raise CommandError(
-                f"{path} needs {format_size(size)}, but {folder} can spare only {format_size(spare)}\n"
-                "extract a smaller path, or pass a folder on another disk to --to"
-            )
-        staging = Path(tempfile.mkdtemp(prefix="gitmesh-partial-", dir=folder)).resolve()
+    def __init__(self, folder: Path, request: str) -> None:
+        self.done, self._folder = Unpacked(), folder
+        self._receipt = f".{hashlib.sha256(request.encode()).hexdigest()[:16]}"
+        self._staging: Path | None = None
+        for each in folder.glob(f"{_STAGING_PREFIX}*"):
+            with suppress(OSError, DecodeError):
+                if each.lstat().st_uid == os.geteuid():  # other users may write to the folder
+                    self.done = json.decode((each / self._receipt).read_bytes(), type=Unpacked)
+                    self._staging = each.resolve()
+                    warn(f"continuing from {each}; to start again, delete that folder")
+                    break
+
+    def unpack(
+        self, contents: Contents, point: str, path: str, size: int, progress: Callable[[int], None]
+    ) -> Path:
+        """Create and return `folder/NAME` from the `size` bytes of a point's `path`, whose last part is NAME.
+
+        The name appears only when everything is written. Raises `CommandError` and the errors of `contents`.
+        """
+        parent, slash, name = path.rpartition("/")
+        folder, destination = self._folder, self._folder / name
+        self.done = replace(self.done, point=point)
         try:
-            _write_items(contents, parent + slash, staging, result, progress)
-            _require_absent(result.destination)
-            (staging / name).rename(result.destination)
+            folder.mkdir(0o700, parents=True, exist_ok=True)
+            _require_absent(destination)
+            if (needed := size - self.done.size) > (spare := spare_bytes(folder)):
+                raise CommandError(
+                    f"{path} needs {format_size(needed)}, but {folder} can spare only {format_size(spare)}\n"
+                    "extract a smaller path, or pass a folder on another disk to --to"
+                )
+            with self._stage() as staging:
+                self._write_items(contents, parent + slash, staging, progress)
+                _require_absent(destination)
+                (staging / name).rename(destination)
+        except OSError as error:
+            raise CommandError(f"cannot extract to {folder}: {error.strerror}") from None
+        return destination
+
+    @contextmanager
+    def _stage(self) -> Iterator[Path]:
+        if self._staging:
+            (self._staging / self._receipt).unlink()  # so that no other run uses the folder meanwhile
+        staging = self._staging or Path(tempfile.mkdtemp(prefix=_STAGING_PREFIX, dir=self._folder)).resolve()
+        try:
+            yield staging
         except BaseException as error:
-            if isinstance(error, OSError) or not result.files:
+            if not self.done.files or (isinstance(error, OSError) and error.errno == errno.ENOSPC):
                 shutil.rmtree(staging)
             else:  # they may have taken hours, or be all that a damaged point still has
-                warn(f"the files extracted so far are in {staging}")
+                (staging / self._receipt).write_bytes(json.encode(self.done))
+                warn(f"the files extracted so far are in {staging}; to continue, run the same command again")
             raise
         shutil.rmtree(staging)
-    except OSError as error:
-        raise CommandError(f"cannot extract to {folder}: {error.strerror}") from None
-    return result
+
+    def _write_items(
+        self, contents: Contents, prefix: str, staging: Path, progress: Callable[[int], None]
+    ) -> None:
+        def chunks(size: int) -> Iterator[bytes]:
+            written = 0
+            while written < size:
+                chunk = next(contents)
+                assert isinstance(chunk, bytes)
+                _require_room(staging, len(chunk))
+                yield chunk
+                written += len(chunk)
+                progress(self.done.size + written)
+
+        first = self.done.items
+        for item in contents:
+            if isinstance(item, bytes):  # the content of a skipped file
+                continue
+            _require_room(staging, 1)
+            done = replace(self.done, items=self.done.items + 1)
+            try:
+                path = _path_inside(staging, item.path.removeprefix(prefix))
+                if self.done.items == first and item.kind is not ItemKind.FOLDER:
+                    path.unlink(missing_ok=True)  # it may have been written but not counted
+                _create(path, item, chunks(item.size))
+            except OSError as error:
+                if error.errno not in _BAD_NAME:
+                    raise
+                self.done = replace(done, skipped=done.skipped + 1)
+                warn(f"warning: skipped {safe(item.path)}: {error.strerror}")
+            else:
+                is_file = item.kind is ItemKind.FILE
+                self.done = replace(done, files=done.files + is_file, size=done.size + item.size)
 
 
 def _require_absent(destination: Path) -> None:
     if os.path.lexists(destination):
         raise CommandError(f"{destination} already exists\nmove it away, or pass another folder to --to")
-
-
-def _write_items(
-    contents: Contents, prefix: str, staging: Path, result: Unpacked, progress: Callable[[int], None]
-) -> None:
-    def chunks(left: int) -> Iterator[bytes]:
-        while left > 0:
-            chunk = next(contents)
-            assert isinstance(chunk, bytes)
-            _require_room(staging, len(chunk))
-            yield chunk
-            left -= len(chunk)
-            result.size += len(chunk)
-            progress(result.size)
-
-    for item in contents:
-        if isinstance(item, bytes):  # the content of a skipped file
-            continue
-        _require_room(staging, 1)
-        try:
-            _create(_path_inside(staging, item.path.removeprefix(prefix)), item, chunks(item.size))
-            result.files += item.kind is ItemKind.FILE
-        except OSError as error:
-            if error.errno not in _BAD_NAME:
-                raise
-            result.skipped += 1
-            warn(f"warning: skipped {safe(item.path)}: {error.strerror}")
 
 
 def _require_room(folder: Path, size: int) -> None:
@@ -110,7 +144,7 @@ def _path_inside(staging: Path, relative: str) -> Path:
     """Return the path of an item whose name is plain and leads through no link. Raises `OSError`."""
     path = staging / relative
     is_plain = "\0" not in relative and {"", ".", ".."}.isdisjoint(relative.split("/"))
-    if not is_plain or os.path.realpath(path) != str(path):
+    if not is_plain or os.path.realpath(path.parent) != str(path.parent):
         raise OSError(errno.EINVAL, "not a valid path inside the folder")
     return path
 
@@ -118,7 +152,7 @@ def _path_inside(staging: Path, relative: str) -> Path:
 def _create(path: Path, item: SavedItem, content: Iterator[bytes]) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     if item.kind is ItemKind.FOLDER:
-        path.mkdir(exist_ok=True)
+        path.mkdir(exist_ok=not path.is_symlink())
     elif item.kind is ItemKind.LINK:
         path.symlink_to(item.target)
     else:

@@ -8,11 +8,12 @@ import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 import click
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes import access
@@ -28,7 +29,7 @@ from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.core.model.ids import assignment_of
 
 if TYPE_CHECKING:
-    from gitmesh.app.backup.extract import Extraction
+    from gitmesh.app.backup.extract import Extraction, ExtractRequest
     from gitmesh.app.restore_point import PointRestore, RestoreOptions
     from gitmesh.host.backup.saved_items import Contents
     from gitmesh.host.data.drivers.database import Database, Restored
@@ -70,6 +71,7 @@ _PROGRESS_SECONDS = 15
     help="The folder on this machine to extract into.",
 )
 @click.option("--send", type=click.Choice(["list", "content"]), hidden=True)  # the node's end of --extract
+@click.option("--skip", type=click.IntRange(0), default=0, hidden=True)
 @click.option("--allow-fallback", is_flag=True, help="Accept a point that may be inconsistent.")
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
@@ -90,6 +92,7 @@ def restore(
     extract: str | None,
     to: Path | None,
     send: str | None,
+    skip: int,
     allow_fallback: bool,
     keep_images: bool,
     yes: bool,
@@ -123,11 +126,12 @@ def restore(
                 )
             from gitmesh.app.backup.extract import ExtractRequest, open_extraction, send_extraction
 
-            request = ExtractRequest(name, extract, at, is_listing=to is None and send != "content")
+            request = ExtractRequest(
+                name, extract, at, is_listing=to is None and send != "content", skip=skip
+            )
             if send:
                 sys.exit(0 if send_extraction(request, root, sys.stdout.buffer, sys.stderr.buffer) else 1)
-            with open_extraction(request, on, root, repo, credentials) as (extraction, contents):
-                _extract(extraction, contents, to, form)
+            _extract(request, lambda each: open_extraction(each, on, root, repo, credentials), to, form)
             return
         if to or send:
             raise UsageError("--to needs --extract PATH", f"gitmesh restore {name} --extract /")
@@ -155,18 +159,28 @@ def restore(
     click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
 
 
-def _extract(extraction: Extraction, contents: Contents, to: Path | None, form: str) -> None:
-    from gitmesh.app.backup.unpack import unpack
+def _extract(
+    request: ExtractRequest,
+    read: Callable[[ExtractRequest], AbstractContextManager[tuple[Extraction, Contents]]],
+    to: Path | None,
+    form: str,
+) -> None:
+    from gitmesh.app.backup.unpack import Unpacker
     from gitmesh.cli.output.extraction import describe_progress, print_listing, print_unpacked
 
     if to is None:
-        print_listing(extraction, contents, form)
+        with read(request) as (extraction, contents):
+            print_listing(extraction, contents, form)
         return
-    path, size = extraction.path, extraction.size
-    with _progress() as show:
-        result = unpack(contents, path, size, to, lambda done: show(describe_progress(done, size)))
-    print_unpacked(extraction, result, form)
-    if result.skipped:
+    unpacker = Unpacker(to, repr(request))
+    request = replace(request, at=unpacker.done.point or request.at, skip=unpacker.done.items)
+    with read(request) as (extraction, contents), _progress() as show:
+        point, path, size = extraction.point.id, extraction.path, extraction.size
+        destination = unpacker.unpack(
+            contents, point, path, size, lambda done: show(describe_progress(done, size))
+        )
+    print_unpacked(extraction, unpacker.done, destination, form)
+    if unpacker.done.skipped:
         sys.exit(1)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from itertools import chain, islice
+from pathlib import Path
 
 import click
 
@@ -38,15 +39,15 @@ def describe_progress(done: int, total: int) -> str:
     return f"extracting: {format_size(done)} done, {format_size(max(0, total - done))} remaining"
 
 
-def print_unpacked(extraction: Extraction, result: Unpacked, form: str) -> None:
+def print_unpacked(extraction: Extraction, result: Unpacked, destination: Path, form: str) -> None:
     if form == "json":
         counts = {"files": result.files, "size": result.size, "skipped": result.skipped}
-        click.echo(json.dumps({**_document(extraction), "to": str(result.destination), **counts}))
+        click.echo(json.dumps({**_document(extraction), "to": str(destination), **counts}))
         return
     files = f"{result.files} file{'s' * (result.files != 1)} ({format_size(result.size)})"
     skipped = f"; skipped {result.skipped}" if result.skipped else ""
     click.echo(_heading(extraction))
-    click.echo(safe(f"extracted {files} to {result.destination}{skipped}"))
+    click.echo(safe(f"extracted {files} to {destination}{skipped}"))
 
 
 def _heading(extraction: Extraction) -> str:

@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
-from itertools import groupby
+from itertools import groupby, islice
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile
 
@@ -40,10 +40,10 @@ class BucketReader:
             slash = item.path.find("/", len(self._path) + 1)
             yield item if slash < 0 else SavedItem(item.path[:slash], ItemKind.FOLDER)
 
-    def contents(self) -> Generator[SavedItem | bytes]:
-        if self._path == self._requirement:  # the bucket may be empty
+    def contents(self, skip: int = 0) -> Generator[SavedItem | bytes]:
+        if self._path == self._requirement and next(self._selected(), None) is None:
             yield SavedItem(self._path, ItemKind.FOLDER)
-        for segment, objects in groupby(self._selected(), lambda each: each.segment):
+        for segment, objects in groupby(islice(self._selected(), skip, None), lambda each: each.segment):
             with self._open_segment(segment) as archive:
                 for each in objects:
                     yield self._item(each)

@@ -17,6 +17,7 @@ from gitmesh.host.backup.bucket_reader import BucketReader
 from gitmesh.host.backup.points import MANIFEST, parse_manifest
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.saved_items import Contents, ItemKind, PathMissingError, SavedItem, read_chunks
+from gitmesh.host.backup.subtrees import RemainingSubtrees
 
 _RESTIC_KINDS = {"file": ItemKind.FILE, "dir": ItemKind.FOLDER, "symlink": ItemKind.LINK}
 
@@ -66,20 +67,22 @@ class PointReader:
         if not exists:
             raise PathMissingError(self._nearest_folder(path))
 
-    def read(self, path: str) -> tuple[int, Contents]:
-        """Return the total size of the file or folder at `path`, and its contents."""
+    def read(self, path: str, skip: int = 0) -> tuple[int, Contents]:
+        """Return the total size of the file or folder at `path`, and its contents after `skip` items."""
         if self._is_in_bucket(path):
             bucket = self._open_bucket(path)
-            return bucket.size(), self._stack.enter_context(closing(bucket.contents()))
-        size, found = 0, dict[tuple[str, str], SavedItem]()
+            return bucket.size(), self._stack.enter_context(closing(bucket.contents(skip)))
+        found = {}
         for source in self._sources(path):
+            remaining = found[source] = RemainingSubtrees(skip)
             for item in self._scan(source, path, "--recursive"):
-                size += item.size
-                if source not in found and item.kind is not ItemKind.LINK:
-                    found[source] = replace(item, path=path)
-        if not found:
+                if remaining.count or item.kind is not ItemKind.LINK:
+                    remaining.add(item)
+            skip -= remaining.count
+        if not any(each.count for each in found.values()):
             raise PathMissingError(self._nearest_folder(path))
-        return size, self._stack.enter_context(closing(self._read_files(found)))
+        size = sum(each.size for each in found.values())
+        return size, self._stack.enter_context(closing(self._read_files(found, path)))
 
     def _is_in_bucket(self, path: str) -> bool:
         return path.partition("/")[0] in self._manifest.buckets
@@ -125,15 +128,27 @@ class PointReader:
                 break
         return path
 
-    def _read_files(self, found: dict[tuple[str, str], SavedItem]) -> Generator[SavedItem | bytes]:
-        for (snapshot, location), item in found.items():
-            yield item
-            with self._repository.stream("dump", "--no-lock", "--", snapshot, location) as output:
-                if item.kind is ItemKind.FOLDER:
-                    yield from _read_tar(output, location, item.path)
-                else:
-                    yield from read_chunks(output, item.size)
-                output.read()  # raises restic's error, if any
+    def _read_files(
+        self, found: dict[tuple[str, str], RemainingSubtrees], path: str
+    ) -> Generator[SavedItem | bytes]:
+        for (snapshot, location), remaining in found.items():
+            for subtree in remaining.subtrees:
+                item = subtree.item if subtree.index else replace(subtree.item, path=path)
+                seen = subtree.index
+                with closing(self._dump(snapshot, location + item.path.removeprefix(path), item)) as contents:
+                    for each in contents:
+                        seen += isinstance(each, SavedItem)
+                        if seen > remaining.skip:
+                            yield each
+
+    def _dump(self, snapshot: str, location: str, item: SavedItem) -> Generator[SavedItem | bytes]:
+        yield item
+        with self._repository.stream("dump", "--no-lock", "--", snapshot, location) as output:
+            if item.kind is ItemKind.FOLDER:
+                yield from _read_tar(output, location, item.path)
+            else:
+                yield from read_chunks(output, item.size)
+            output.read()  # raises restic's error, if any
 
     def _open_bucket(self, path: str) -> BucketReader:
         saved = self._manifest.buckets[path.partition("/")[0]]

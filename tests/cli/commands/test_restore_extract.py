@@ -44,6 +44,7 @@ def saved(notes: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Worl
     for node in ("athens", "sparta", "delphi"):
         (folder / node).symlink_to(notes.root(node))
     (notes.root("athens") / DATA / LATIN).write_bytes(os.urandom(300_000))
+    (notes.root("athens") / DATA / "a").write_text("sent first")
     notes.pull("athens")
     (notes.root("athens") / DATA / "note").write_text("second")
     monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
@@ -57,6 +58,7 @@ def extract(world: World, path: str, *options: str, code: int = 0) -> Any:
     return json.loads(result.stdout)
 
 
+@pytest.mark.system
 def test_files_are_listed_and_extracted_also_after_a_move(
     saved: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,7 +69,12 @@ def test_files_are_listed_and_extracted_also_after_a_move(
     with monkeypatch.context() as patch:
         patch.setenv("LOST_AFTER", "100000")
         assert "ssh athens" in str(extract(saved, f"data/{LATIN}", f"--to={tmp_path}/lost", code=1))
-    assert not list((tmp_path / "lost").iterdir())
+        assert not list((tmp_path / "lost").iterdir())
+        extract(saved, "data", f"--to={tmp_path}/lost", code=1)
+    (kept,) = (each.stat().st_ino for each in tmp_path.glob("lost/*/data/a"))
+    extract(saved, "data", f"--to={tmp_path}/lost")
+    assert (tmp_path / "lost/data/a").stat().st_ino == kept
+    assert (tmp_path / "lost/data" / LATIN).read_bytes() == (live / LATIN).read_bytes()
     assert (live / "note").read_text() == "second" and git(saved.mesh, "rev-parse", "HEAD") == head
 
     for command in (("node", "revoke", "athens"), ("move", APP, "sparta")):

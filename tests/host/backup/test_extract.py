@@ -12,11 +12,11 @@ from zipfile import ZipFile
 import pytest
 
 from gitmesh.app.backup import unpack as unpacking
-from gitmesh.app.backup.unpack import Unpacked, unpack
+from gitmesh.app.backup.unpack import Unpacked, Unpacker
 from gitmesh.app.errors import CommandError
 from gitmesh.core.model.backup import Manifest, Point, SavedBucket, SavedDump
 from gitmesh.core.model.codec import encode_document
-from gitmesh.host.backup import bucket_reader
+from gitmesh.host.backup import bucket_reader, subtrees
 from gitmesh.host.backup.point_reader import PointReader
 from gitmesh.host.backup.restic import BackupError, BackupStorage, Repository
 from gitmesh.host.backup.saved_items import Contents, ItemKind, PathMissingError, SavedItem
@@ -34,9 +34,17 @@ def open_point(repository: Repository, folder: Path, *paths: str, **fields: obje
 
 def extract(reader: PointReader, typed: str, folder: Path) -> Path:
     size, contents = reader.read(path := reader.normalise(typed))
-    result = unpack(contents, path, size, folder, lambda _: None)
-    assert (result.size, result.skipped) == (size, 0)
-    return result.destination
+    unpacker = Unpacker(folder, typed)
+    destination = unpacker.unpack(contents, "point", path, size, lambda _: None)
+    assert (unpacker.done.size, unpacker.done.skipped) == (size, 0)
+    return destination
+
+
+def assert_resumes(reader: PointReader, path: str, *skips: int) -> None:
+    whole = [getattr(each, "path", each) for each in reader.read(path)[1]]
+    starts = [index for index, each in enumerate(whole) if isinstance(each, str)]
+    for skip in skips:
+        assert [getattr(each, "path", each) for each in reader.read(path, skip)[1]] == whole[starts[skip] :]
 
 
 def files_in(folder: Path) -> dict[str, bytes]:
@@ -46,7 +54,7 @@ def files_in(folder: Path) -> dict[str, bytes]:
 @pytest.mark.real
 @pytest.mark.system
 @pytest.mark.usefixtures("each_restic")
-def test_directory_in_two_snapshots_and_a_dump(tmp_path: Path) -> None:
+def test_directory_in_two_snapshots_and_a_dump(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     data, out, sql = tmp_path / "live", tmp_path / "out", tmp_path / "dump"
     (data / "media/empty").mkdir(parents=True)
     for file in (data / "config", data / "media" / ODD, sql):
@@ -62,6 +70,8 @@ def test_directory_in_two_snapshots_and_a_dump(tmp_path: Path) -> None:
     with open_point(repository, tmp_path, str(sql), **parts) as reader:
         assert files_in(extract(reader, "/data/", out)) == files_in(data)
         assert (out / "data/link").is_symlink() and (out / "data/media/empty").is_dir()
+        monkeypatch.setattr(subtrees, "_CALL_BYTES", 0)
+        assert_resumes(reader, "data", 2, 6)
         config = (out / "data/config").stat()
         assert (config.st_mode & 0o7777, config.st_mtime) == (0o750, 1000)
         assert extract(reader, f"{data}/media/{ODD}", out).read_bytes() == (data / "media" / ODD).read_bytes()
@@ -96,6 +106,7 @@ def test_objects_of_new_and_old_points(
         assert files_in(extract(reader, "new", out)) == {
             name: each[0] for name, each in site.contents().items()
         }
+        assert_resumes(reader, "old", 2)
         assert extract(reader, "new/photos/3", out).read_bytes() == site.contents()["photos/3"][0]
         assert files_in(extract(reader, "old/a", out)) == {"b": b"inside"}
         assert [each.path for each in reader.list_folder("old")] == ["old/a", "old/ab"]
@@ -112,12 +123,14 @@ def some_files(*paths: str) -> Contents:
 
 
 def unpack_data(contents: Contents, folder: Path, size: int = 2) -> Unpacked:
-    return unpack(contents, "data", size, folder, lambda _: None)
+    unpacker = Unpacker(folder, "data")
+    unpacker.unpack(contents, "point", "data", size, lambda _: None)
+    return unpacker.done
 
 
 def test_names_and_links_stay_inside_the_folder(tmp_path: Path) -> None:
     link = SavedItem("data/up", ItemKind.LINK, target=str(tmp_path))
-    bad = ("data/up/x", "data/../../x", f"{tmp_path}/x", "data/a", "data/a/b", "data/" + "n" * 300)
+    bad = ("data/up", "data/up/x", "data/../../x", f"{tmp_path}/x", "data/a", "data/a/b", "data/" + "n" * 300)
     result = unpack_data(iter([link, *some_files("data/a", *bad, "data/z")]), tmp_path / "out")
     assert (result.files, result.skipped) == (2, len(bad))
     (tmp_path / "out/data/up").unlink()
@@ -140,7 +153,7 @@ def test_the_disk_is_not_filled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert not list(tmp_path.iterdir())
 
 
-def test_an_interruption_keeps_only_whole_files_under_another_name(tmp_path: Path) -> None:
+def test_an_interruption_keeps_whole_files_for_the_next_run(tmp_path: Path) -> None:
     def interrupted() -> Iterator[SavedItem | bytes]:
         yield from list(some_files("data/a", "data/b"))[:-1]
         raise KeyboardInterrupt
@@ -148,4 +161,27 @@ def test_an_interruption_keeps_only_whole_files_under_another_name(tmp_path: Pat
     with pytest.raises(KeyboardInterrupt):
         unpack_data(interrupted(), tmp_path)
     (partial,) = tmp_path.glob("gitmesh-partial-*")
-    assert files_in(partial) == {"data/a": b"ab"} and not (tmp_path / "data").exists()
+    assert files_in(partial / "data") == {"a": b"ab"} and not (tmp_path / "data").exists()
+    assert Unpacker(tmp_path, "other").done == Unpacked()
+    (partial / "data/b").touch()  # as if Ctrl-C came right after its creation
+    assert unpack_data(some_files("data/b"), tmp_path) == Unpacked("point", items=2, files=2, size=4)
+    assert files_in(tmp_path) == {"data/a": b"ab", "data/b": b"ab"}
+
+
+@pytest.mark.parametrize(
+    ("skip", "expected"),
+    [(0, "d"), (3, "d/a/2 d/b d/c"), (6, "d/b d/c"), (9, "d/c"), (10, "")],
+    ids=["start", "after-large-file", "after-small-file", "before-link", "end"],
+)
+def test_finished_parts_are_read_again_only_if_necessary_or_faster(skip: int, expected: str) -> None:
+    remaining = subtrees.RemainingSubtrees(skip)
+    remaining.add(SavedItem("d", ItemKind.FOLDER))
+    for name, size, last in (
+        ("a", 1 << 30, ItemKind.FILE),
+        ("b", 1, ItemKind.FILE),
+        ("c", 1 << 30, ItemKind.LINK),
+    ):
+        remaining.add(SavedItem(f"d/{name}", ItemKind.FOLDER))
+        remaining.add(SavedItem(f"d/{name}/1", ItemKind.FILE, size))
+        remaining.add(SavedItem(f"d/{name}/2", last))
+    assert [each.item.path for each in remaining.subtrees] == expected.split()
