@@ -9,8 +9,9 @@ from time import monotonic
 
 from msgspec import Struct
 
-from gitmesh.app.backup.probe import probe_storage
+from gitmesh.app.backup.probe import NO_CREDENTIAL
 from gitmesh.app.backup.storage import AskSecret, check_sftp_path, find_host_key, read_credential
+from gitmesh.app.backup.storage_check import check_storage
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
@@ -26,10 +27,9 @@ from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
-from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
+from gitmesh.host.backup.restic import storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.report.status import MeshStatus
-from gitmesh.trust.secret import Secret
 
 _TITLE = "Configure backups"
 _BLOCKS_BACKUPS = (
@@ -47,7 +47,8 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
     url: str
     key_file: Path | None
     settings: Mapping[str, Json]
-    check: bool = True
+    confirm: Callable[[str], bool] | None = None
+    """Asks a yes/no question, if there is a terminal."""
 
 
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
@@ -111,35 +112,18 @@ def _changed_files(
         )
     before, after = mesh.backup, edited.mesh.backup
     assert after is not None
-    if request.check and (has_new_credential or before is None or _access(before) != _access(after)):
-        _check_storage(after, credential())
+    is_tested = True
+    if has_new_credential or before is None or _s3_options(before) != _s3_options(after):
+        is_tested = check_storage(checkout, after, credential())
+    elif before.host_key != after.host_key and url.startswith("sftp:"):
+        is_tested = check_storage(checkout, after, NO_CREDENTIAL)
+    if before and not is_tested and request.confirm and not request.confirm("Replace the current settings?"):
+        raise CommandError("the mesh is unchanged")
     return {path: each for path, each in changes.items() if checkout.files.get(path) != each}
 
 
-def _access(settings: BackupSettings) -> tuple[str, ...]:
-    return settings.host_key, settings.s3_region, settings.s3_lookup
-
-
-def _check_storage(settings: BackupSettings, credential: Secret) -> None:
-    storage = BackupStorage(
-        settings.url,
-        credential,
-        settings.host_key,
-        s3_region=settings.s3_region,
-        s3_lookup=settings.s3_lookup,
-    )
-    try:
-        probe_storage(storage)
-    except BackupError as error:
-        suspect = (
-            "the URL"
-            if error.cause is BackupCause.UNREACHABLE
-            else "the URL, the credential and its permissions"
-        )
-        raise CommandError(
-            f"cannot use {settings.url}: {error}\nthe mesh is unchanged; check {suspect}\n"
-            "if only the nodes have access to the storage, pass --no-check"
-        ) from None
+def _s3_options(settings: BackupSettings) -> tuple[str, str]:
+    return settings.s3_region, settings.s3_lookup
 
 
 def await_first_points(folder: Path, minutes: int, progress: Callable[[str], None]) -> MeshStatus | None:

@@ -1,4 +1,4 @@
-"""Test backup storage from the operator's machine, which may lack restic.
+"""Test backup storage from a machine that may lack restic.
 
 Each test writes, reads and deletes a file that is named like a restic lock, because even append-only storage
 must allow that.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import io
 import re
+import ssl
 import subprocess
 import tempfile
 import time
@@ -33,7 +34,10 @@ from gitmesh.host.backup.restic import (
     sftp_address,
     ssh_options,
 )
+from gitmesh.trust.secret import Secret
 
+NO_CREDENTIAL = Secret(b"")
+"""Limits the test of an SFTP server to its host key."""
 _FOLDER = "gitmesh-check/locks"
 _SECONDS = 60
 _RETRY = Retry(5, connect=1, read=0, other=0, redirect=False, status_forcelist=(500, 503), backoff_factor=1)
@@ -44,8 +48,10 @@ def probe_storage(storage: BackupStorage) -> None:
     """Raise `BackupError` unless the storage is usable. Like restic, create a missing bucket or folder."""
     content = f"gitmesh storage test {time.time_ns()}\n".encode()
     name = hashlib.sha256(content).hexdigest()
+    tls = ssl.create_default_context()
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 rejects private CAs that restic accepts
     try:
-        with PoolManager(timeout=Timeout(connect=10, read=_SECONDS), retries=_RETRY) as pool:
+        with PoolManager(timeout=Timeout(connect=10, read=_SECONDS), retries=_RETRY, ssl_context=tls) as pool:
             if storage.url.startswith("s3:"):
                 _probe_s3(storage, pool, name, content)
             elif storage.url.startswith("rest:"):
@@ -141,5 +147,9 @@ def _probe_sftp(storage: BackupStorage, name: str, content: bytes) -> None:
             timeout=_SECONDS,
             check=False,
         )
-    if done.returncode:
-        raise BackupError("; ".join(done.stderr.strip().splitlines()[-2:]))
+    is_rejected = "Permission denied (" in done.stderr  # ssh checks the host key before it logs in
+    if not done.returncode or (is_rejected and storage.credential == NO_CREDENTIAL):
+        return
+    is_unreachable = re.search("connect to host|resolve hostname|kex_exchange_ident|banner exch", done.stderr)
+    cause = BackupCause.UNREACHABLE if is_unreachable else BackupCause.OTHER
+    raise BackupError("; ".join(done.stderr.strip().splitlines()[-2:]), cause)

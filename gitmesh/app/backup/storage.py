@@ -64,10 +64,7 @@ def check_sftp_path(url: str) -> None:
     """Question a new SFTP location that would work, but probably not in the intended folder."""
     if match := re.fullmatch(r"sftp:([^/:]+):(\d{1,5})(/.+)", url):
         login, number, path = match.groups()
-        raise UsageError(
-            f"{number} could be a port or a folder\nfor a port, write sftp://{login}:{number}{path}\n"
-            f"for a folder, write sftp:{login}:./{number}{path}"
-        )
+        warn(f"warning: {number} is read as a folder; for a port, write sftp://{login}:{number}{path}")
     if match := re.fullmatch(r"(sftp://[^/]+)/([^/.].*)", url):
         server, path = match.groups()
         warn(f"{path} is relative to the user's home directory; for /{path}, use {server}//{path}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -55,7 +56,6 @@ def backup() -> None:
 @host_key_option
 @s3_region_option
 @s3_lookup_option
-@click.option("--no-check", is_flag=True, help="Do not test the storage from this machine.")
 @click.option("--schedule", metavar="WHEN", help="When to back up, such as 'every 6h'. Default: 02:00.")
 @click.option("--append-only", is_flag=True, help="The storage refuses deletions, so keep every point.")
 @click.option(
@@ -75,7 +75,6 @@ def enable(
     host_key: str | None,
     s3_region: str | None,
     s3_lookup: str | None,
-    no_check: bool,
     schedule: str | None,
     append_only: bool,
     wait: int,
@@ -107,8 +106,9 @@ def enable(
     with report_errors_as(form):
         folder, settings = open_mesh(repo).folder, {key: each for key, each in given.items() if each}
         url = read_storage_url(url)
+        confirm = partial(click.confirm, err=True) if is_interactive() else None
         request = EnableRequest(
-            folder=folder, url=url, key_file=storage_key, settings=settings, check=not no_check
+            folder=folder, url=url, key_file=storage_key, settings=settings, confirm=confirm
         )
         steps, status = commit_settings(request, prompt_for_secret if is_interactive() else None), None
         if wait and not steps:
@@ -146,6 +146,7 @@ def enable(
 @_name_argument
 @click.option("--verify", is_flag=True, help="Also restore each new point into scratch space.")
 @click.option("--due", is_flag=True, hidden=True)
+@click.option("--probe", is_flag=True, hidden=True)
 @on_option
 @repo_option
 @credentials_option
@@ -155,6 +156,7 @@ def run(
     name: str | None,
     verify: bool,
     due: bool,
+    probe: bool,
     on: str | None,
     repo: Path | None,
     credentials: Path | None,
@@ -171,6 +173,11 @@ def run(
     from gitmesh.app.nodes.ssh import run_remote
     from gitmesh.report.backups import format_size
 
+    if probe:
+        from gitmesh.app.backup.storage_check import answer_probe
+
+        click.echo(b"\n" + answer_probe(sys.stdin.buffer.read()))
+        return
     if due:
         with local_worker(root, _progress) as worker:
             worker.run_due()

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import jsonschema_rs
 import pytest
@@ -51,7 +52,8 @@ def gitmesh(world: World, *arguments: str) -> Result:
 
 
 def backup(world: World, *arguments: str) -> Any:
-    document = json.loads(gitmesh(world, "backup", *arguments, "--format=json").stdout)
+    with patch("gitmesh.app.backup.storage_check._node_routes", lambda _: ()):  # the nodes are only folders
+        document = json.loads(gitmesh(world, "backup", *arguments, "--format=json").stdout)
     jsonschema_rs.validate(json.loads((asset("schemas") / "backups.json").read_text()), document)
     return document
 
@@ -114,7 +116,7 @@ def test_enable_names_a_node_that_is_off_and_resumes(notes: World, monkeypatch: 
 @pytest.mark.rule("C3")
 def test_nodes_receive_only_their_own_passwords(world: World) -> None:
     before = {node: declared(world, node).assignments for node in ("athens", "sparta", "delphi")}
-    backup(world, "enable", URL, "--wait=0", "--no-check")
+    backup(world, "enable", URL, "--wait=0")
     world.edit("mesh.yaml", ["backup", "exclude"], ["gitea.config", "gitea@athens.data/tmp"])
     deploy(world)
     for node, assignments in before.items():

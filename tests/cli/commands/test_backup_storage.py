@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.backup.probe import probe_storage
+from gitmesh.app.backup import storage_check
+from gitmesh.app.backup.probe import NO_CREDENTIAL, probe_storage
 from gitmesh.app.backup.storage import read_credential, read_storage_url
 from gitmesh.app.errors import UsageError
+from gitmesh.app.nodes.access import Route
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.trust.secret import Secret
@@ -68,22 +72,77 @@ def test_unclear_credential_files_are_refused(tmp_path: Path, content: bytes) ->
         read_credential(S3, tmp_path / "key", None)
 
 
+@pytest.fixture
+def node_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The nodes' `gitmesh`, which `ssh` runs on this machine."""
+    (folder := tmp_path / "bin").mkdir()
+    programs = {
+        "ssh": '[ "$1" = -G ] && exit; while [ "$1" != -- ]; do shift; done; printf Welcome; exec sh -c "$3"',
+        "sudo": 'shift; exec "$@"',
+        "gitmesh": f'exec {sys.executable} -m gitmesh "$@"',
+    }
+    for name, script in programs.items():
+        (folder / name).write_text(f"#!/bin/sh\n{script}")
+        (folder / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+    monkeypatch.setattr(storage_check, "route_in", lambda _, node: Route(node))
+    return folder / "gitmesh"
+
+
 @pytest.mark.integration
 @pytest.mark.real
+def test_storage_may_admit_only_the_nodes(
+    world: World, tmp_path: Path, node_program: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def deny(_: object) -> None:
+        raise BackupError("this address is not allowed", BackupCause.DENIED)
+
+    with rest_storage(tmp_path / "storage") as storage, monkeypatch.context() as outside:
+        outside.setattr(storage_check, "probe_storage", deny)
+        assert gitmesh(world, "backup", "enable", storage.url, "--wait=0").exit_code == 0
+    node_program.write_text("#!/bin/sh\nexit 2")  # 0.3.0 cannot run the test
+    with monkeypatch.context() as terminal:
+        terminal.setattr("gitmesh.cli.commands.backup.is_interactive", lambda: True)
+        terminal.setattr("click.confirm", lambda *_, **__: False)
+        assert gitmesh(world, "backup", "enable", URL, "--wait=0").exit_code == 1
+    assert open_mesh(world.mesh).mesh.backup.url == storage.url
+    assert gitmesh(world, "backup", "enable", URL, "--wait=0").exit_code == 0
+
+
+@pytest.mark.integration
+@pytest.mark.real
+def test_host_key_is_tested_without_a_credential(world: World, tmp_path: Path) -> None:
+    with sftp_storage(tmp_path) as storage:
+        wrong = (tmp_path / "client.pub").read_text().strip()
+        enable = ("enable", storage.url, "--wait=0")
+        backup(world, *enable, f"--host-key={storage.host_key}", f"--storage-key={tmp_path}/client")
+        world.edit("mesh.yaml", ["backup", "host-key"], wrong)
+        world.commit_push()
+        backup(world, *enable, f"--host-key={storage.host_key}")
+        with pytest.raises(BackupError):
+            probe_storage(replace(storage, credential=NO_CREDENTIAL, host_key=wrong))
+    assert open_mesh(world.mesh).mesh.backup.host_key == storage.host_key
+    with pytest.raises(BackupError) as raised:
+        probe_storage(storage)
+    assert raised.value.cause is BackupCause.UNREACHABLE
+
+
+@pytest.mark.integration
+@pytest.mark.real
+@pytest.mark.usefixtures("node_program")
 def test_a_typo_does_not_replace_working_storage(world: World, tmp_path: Path) -> None:
     (tmp_path / "wrong").write_text("backup:mistyped")
     with rest_storage(tmp_path / "storage", "--append-only") as storage:
         backup(world, "enable", storage.url, "--wait=0")
         head = git(world.mesh, "rev-parse", "HEAD")
-        for code, *arguments in (
-            (1, storage.url, f"--storage-key={tmp_path}/wrong"),
-            (1, storage.url.replace("http:", "https:")),
-            (1, storage.url.replace("rest:", "s3:") + "/bucket", f"--storage-key={tmp_path}/wrong"),
-            (1, URL),
-            (2, "sftp:me@127.0.0.9:23/backups"),
+        for arguments in (
+            (storage.url, f"--storage-key={tmp_path}/wrong"),
+            (storage.url.replace("http:", "https:"),),
+            (storage.url.replace("rest:", "s3:") + "/bucket", f"--storage-key={tmp_path}/wrong"),
+            (URL,),
         ):
             result = gitmesh(world, "backup", "enable", "--wait=0", *arguments)
-            assert result.exit_code == code and "mistyped" not in result.output
+            assert result.exit_code == 1 and "mistyped" not in result.output
     assert (git(world.mesh, "rev-parse", "HEAD"), git(world.mesh, "status", "-s")) == (head, "")
     assert not any(each.is_file() for each in (tmp_path / "storage").rglob("*"))
 
@@ -100,7 +159,7 @@ def test_s3_options_belong_to_their_server(world: World, tmp_path: Path) -> None
         options = ("--s3-region=north", "--s3-lookup=path", f"--storage-key={tmp_path}/key")
         backup(world, "enable", f"{storage.url}/a/b/", "--wait=0", *options)
     assert open_mesh(world.mesh).mesh.backup.s3_region == "north"
-    backup(world, "enable", "rest:http://127.0.0.10:1", "--wait=0", "--no-check")
+    backup(world, "enable", "rest:http://127.0.0.10:1", "--wait=0")
     assert not open_mesh(world.mesh).mesh.backup.s3_region
 
 

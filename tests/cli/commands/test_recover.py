@@ -259,7 +259,7 @@ def private_keys(folder: Path) -> dict[Path, set[bytes]]:
 
 @pytest.mark.parametrize("lost", [("sparta",), ("athens",), ("athens", "sparta")])
 def test_applications_that_lost_any_data_are_restored_whole(world: World, lost: tuple[str, ...]) -> None:
-    backup(world, "enable", URL, "--wait=0", "--no-check")
+    backup(world, "enable", URL, "--wait=0")
     for node in lost:
         world.edit(f"nodes/{node}.yaml", ["state"], "revoked")
     deploy(world)

@@ -75,7 +75,7 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     world.write("modules/notes/module.yaml", MODULE)
     world.write("assignments/delphi/notes.yaml", "{}\n")
     world.commit_push()
-    backup(world, "enable", URL, "--wait=0", "--no-check")
+    backup(world, "enable", URL, "--wait=0")
     deploy(world)
     world.pull("delphi")
     for name in ("root.key", "recovery.age"):

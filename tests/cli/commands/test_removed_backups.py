@@ -120,7 +120,7 @@ def test_new_identity_inherits_no_secret_of_the_backups(removed: World) -> None:
 
 
 def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:
-    backup(world, "enable", URL, "--no-check", "--wait=0")
+    backup(world, "enable", URL, "--wait=0")
     world.deploy()
     git(world.mesh, "fetch", "-q")
     assert gitmesh(world, "purge", "--backups", "gitea").exit_code and not git(world.mesh, "status", "-s")

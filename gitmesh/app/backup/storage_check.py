@@ -1,0 +1,90 @@
+"""Test backup storage from this machine or, if that fails, from a node, which may have better access."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+
+import msgspec
+from msgspec import Struct
+
+from gitmesh.app.backup.probe import probe_storage
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.access import Route, route_in
+from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.data.orphans import is_trusted
+from gitmesh.core.model.backup import BackupSettings
+from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage
+from gitmesh.trust.secret import Secret
+
+_MAX_NODES = 3
+_NODE_SECONDS = 180
+
+
+class _Request(Struct, frozen=True):
+    url: str
+    host_key: str
+    s3_region: str
+    s3_lookup: str
+
+
+class _Result(Struct, frozen=True):
+    error: str | None
+    is_unreachable: bool = False
+
+
+def check_storage(checkout: Checkout, settings: BackupSettings, credential: Secret) -> bool:
+    """Raise `CommandError` if the storage is unusable. Warn and return False if no test was possible."""
+    request = _Request(settings.url, settings.host_key, settings.s3_region, settings.s3_lookup)
+    result = _probe_here(request, credential)
+    if result.error is None:
+        return True
+    warn(f"the storage test failed on this machine, so trying a node: {result.error}")
+    if on_node := _probe_on_node(checkout, request, credential):
+        result = on_node
+    elif result.is_unreachable:
+        warn(
+            "warning: the storage is untested, because no node with gitmesh 0.4.0 or later responds over SSH"
+        )
+        return False
+    if result.error is None:
+        return True
+    suspect = "the URL" if result.is_unreachable else "the URL, the credential and its permissions"
+    raise CommandError(f"cannot use {settings.url}: {result.error}\nthe mesh is unchanged; check {suspect}")
+
+
+def answer_probe(message: bytes) -> bytes:
+    """Run the test that another machine requests with a line of JSON, followed by the credential."""
+    line, _, credential = message.partition(b"\n")
+    return msgspec.json.encode(_probe_here(msgspec.json.decode(line, type=_Request), Secret(credential)))
+
+
+def _probe_here(request: _Request, credential: Secret) -> _Result:
+    try:
+        probe_storage(BackupStorage(credential=credential, **msgspec.structs.asdict(request)))
+    except BackupError as error:
+        return _Result(str(error), error.cause is BackupCause.UNREACHABLE)
+    return _Result(None)
+
+
+def _probe_on_node(checkout: Checkout, request: _Request, credential: Secret) -> _Result | None:
+    """Return the result from the first node that can run the test."""
+    words = gitmesh_words(["backup run", "--probe"])
+    message = msgspec.json.encode(request) + b"\n" + credential.reveal()
+    for route in islice(_node_routes(checkout), _MAX_NODES):
+        with suppress(CommandError, subprocess.TimeoutExpired, msgspec.DecodeError):
+            done = run_as_root(route, words, message, options=NO_PROMPTS, timeout=_NODE_SECONDS)
+            last_line = done.stdout.strip().rpartition(b"\n")[2]  # a login script may print a greeting
+            return msgspec.json.decode(last_line, type=_Result)
+    return None
+
+
+def _node_routes(checkout: Checkout) -> Iterator[Route]:
+    """Yield the routes to the nodes that will receive the credential anyway."""
+    for node in checkout.mesh.nodes.values():
+        if node.keys and is_trusted(checkout.mesh, node.name):
+            yield route_in(checkout, node.name)
