@@ -14,6 +14,7 @@ from gitmesh.core.model.backup import DAY, BackupProgress, BackupSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.dumps import remove_helper_containers, spare_bytes
 from gitmesh.host.backup.locks import stop_request
+from gitmesh.host.backup.points import retained_points
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, storage_host
 from gitmesh.host.backup.state import (
     VERIFY_SECONDS,
@@ -36,6 +37,8 @@ from gitmesh.trust.secret import Secret
 
 _RETRY_SECONDS = (15, 60, 300, 900, 3600, 4 * 3600)
 """The delays after consecutive failures. The last one repeats."""
+MAX_EXPIRED_POINTS = 24
+"""How many expired points may wait for the weekly verification. Pruning is too costly for every backup."""
 _PENDING_SECONDS = 300
 _LONG_ATTEMPT_SECONDS = 3600
 _PROGRESS_SECONDS = (60, 1800)
@@ -148,10 +151,17 @@ class BackupJob(ABC):
                 state.failures[task] = replace(failure, retry=now + elapsed + delay)
             else:
                 state.failures, state.opened = others, True
-                state.pruned = task is BackupTask.PRUNE or (state.pruned and task is not BackupTask.VERIFY)
+                state.pruned = task is BackupTask.PRUNE or (state.pruned and not self._prunes_after(task))
         state.running, state.progress = "", None
         save_state(self.root, self.identity, state)
         return state.failures.get(task)
+
+    def _prunes_after(self, task: BackupTask) -> bool:
+        status = self.state.status
+        if task is BackupTask.BACKUP and status.verified:
+            kept = retained_points(status.points, self.spec.settings.keep)
+            return len(status.points) - len(kept) > MAX_EXPIRED_POINTS
+        return task is BackupTask.VERIFY
 
     def secret(self, id_: str) -> Secret:
         if id_ not in self.bundle.values.secrets:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -55,11 +55,13 @@ def verify_point(
     *,
     budget: int,
     cursor: int = 0,
+    others: Sequence[Repository] = (),
 ) -> PointVerification:
-    """Restore `point` if it fits, and spend the rest of `budget` bytes on the repository's next subset.
+    """Restore `point` if it fits half of `budget` bytes, and spend the rest on the next subset of all data.
 
-    Dumps do not count against the budget. They are loaded only on nodes with containers, which pass
-    `fetch_image`. Raises `BackupError`, `ContainerError` and `OSError`.
+    `others` are the other generations' repositories. Dumps do not count against the budget. They are loaded
+    only on nodes with containers, which pass `fetch_image`. Raises `BackupError`, `ContainerError` and
+    `OSError`.
     """
     manifest = parse_manifest(repository.dump(point.id, f"/{MANIFEST}"))
     recorded = {each.name: each.size for each in manifest.parts}
@@ -69,12 +71,8 @@ def verify_point(
     cost, files = point.size - sum(dump_sizes.values()), manifest.file_count
     # Allow each file a partly used block and a directory of its own.
     has_room = spare_bytes(scratch) > point.size + files * 8192 and has_free_space(scratch, 0, 2 * files)
-    restored = has_room and cost <= budget
-
-    stored = json.loads(repository.run("stats", "--no-lock", "--json", "--mode=raw-data"))["total_size"]
-    number, parts, cursor = next_subset(cursor, stored, budget - cost if restored else budget)
-    # This also reads all metadata without the node's cache, which therefore hides no damage.
-    repository.run("check", "--no-lock", f"--read-data-subset={number}/{parts}")
+    restored = has_room and cost <= budget // 2
+    cursor = check_subset([repository, *others], budget - cost if restored else budget, cursor)
 
     fetched = _check_files(repository, point, scratch) if restored else {}
     for name, dump in manifest.databases.items():
@@ -89,6 +87,21 @@ def verify_point(
         _check_dump(dump, file, scratch / f"server-{name}")
         fsops.remove(file)
     return PointVerification(restored, cursor)
+
+
+def check_subset(repositories: Sequence[Repository], budget: int, cursor: int) -> int:
+    """Read the same share of each repository, about `budget` bytes in all, and return the next cursor."""
+    stored = 0
+    try:
+        for each in repositories:
+            stored += json.loads(each.run("stats", "--no-lock", "--json", "--mode=raw-data"))["total_size"]
+        number, parts, cursor = next_subset(cursor, stored, budget)
+        for each in repositories:
+            # This also reads all metadata without the node's cache, which therefore hides no damage.
+            each.run("check", "--no-lock", f"--read-data-subset={number}/{parts}")
+    except BackupError as error:
+        raise BackupError(f"{each.name}: {error}", error.cause) from None
+    return cursor
 
 
 def next_subset(cursor: int, size: int, budget: int) -> tuple[int, int, int]:

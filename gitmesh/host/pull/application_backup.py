@@ -267,11 +267,20 @@ class ApplicationBackup(BackupJob):
         scratch = self.root.path.absolute() / self.scratch
         fetch = self._fetch_image if self.in_containers else None
         budget, cursor = self.spec.settings.verify_bytes, self.state.verify_cursor
+        listed = self._list()
+        generations = {each.generation for each in listed} - {point.generation}
+        others = [self.repository(each) for each in sorted(generations)]
         result = verify_point(
-            self.repository(point.generation), point, scratch, fetch, budget=budget, cursor=cursor
+            self.repository(point.generation),
+            point,
+            scratch,
+            fetch,
+            budget=budget,
+            cursor=cursor,
+            others=others,
         )
         self.state.status = replace(
-            self.state.status, points=self._list(), verified=now, read_only=not result.restored
+            self.state.status, points=listed, verified=now, read_only=not result.restored
         )
         self.state.verified_point, self.state.verify_cursor = point.id, result.cursor
 

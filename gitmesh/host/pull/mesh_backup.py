@@ -13,6 +13,7 @@ from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.points import expire_points, list_points, point_tags, retained_points
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import BackupTask, next_backup
+from gitmesh.host.backup.verify import check_subset
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUP_CACHE, BACKUPS
 from gitmesh.host.pull.local_node import LocalNode
@@ -87,6 +88,9 @@ class MeshBackup(BackupJob):
         point = self.state.status.points[-1]
         mesh_repository.download_archive(repository, point, self._scratch)
         mesh_archive.verify_archive(self._scratch, self._node.installed.root_sha256)
+        if len(self.state.status.points) > 1:
+            budget = self.spec.settings.verify_bytes
+            self.state.verify_cursor = check_subset([repository], budget, self.state.verify_cursor)
         self.state.status = replace(self.state.status, verified=now)
         self.state.verified_point = point.id
 

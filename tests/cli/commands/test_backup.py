@@ -267,3 +267,20 @@ def test_application_follows_its_most_specific_schedule(notes: World) -> None:
     assert due <= notes.now + 3600 and due % 3600 == 1800
     status = notes.pull("athens", due).backups.report.sets[APP]
     assert (len(status.points), status.due) == (2, due + 3600)
+
+
+@pytest.mark.system
+@pytest.mark.real
+def test_many_expired_points_go_before_the_next_verification(
+    notes: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gitmesh.host.backup.job.MAX_EXPIRED_POINTS", 1)
+    notes.edit("mesh.yaml", ["backup", "keep"], {"daily": 1, "weekly": 1, "monthly": 1})
+    deploy(notes)
+    notes.pull("delphi")
+    start = notes.now
+    first, second, third = (
+        notes.pull("athens", start + days * DAY).backups.report.sets[APP] for days in (0, 2, 4)
+    )
+    assert third.verified == first.verified and len(second.points) == 2
+    assert set(second.points) & set(third.points) == set(first.points)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from itertools import cycle
 from pathlib import Path
 from tempfile import mkdtemp
@@ -73,3 +74,15 @@ def test_large_point_has_its_dump_loaded_and_its_damage_found_in_turn(tmp_path, 
     assert not first.restored and loaded == [DUMP, DUMP]
     with fails(BackupCause.CORRUPT):
         run(SIZE * 2 // 3, first.cursor)
+
+
+@pytest.mark.system
+@pytest.mark.real
+def test_damage_in_an_earlier_generation_is_found(tmp_path):
+    earlier = created(BackupStorage(str(tmp_path), KEY))
+    point = save_point(earlier, tmp_path / "source")
+    shutil.copytree(tmp_path / "app", tmp_path / "current")
+    max(tmp_path.glob("app/data/*/*"), key=os.path.getsize).unlink()
+    current = Repository(earlier.storage, "current", earlier.password)
+    with fails(BackupCause.CORRUPT):
+        verify.verify_point(current, point, tmp_path, None, budget=SIZE, others=[earlier])
