@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
@@ -18,6 +19,7 @@ from tests.real import PROJECT, require
 
 DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "is down", Severity.FAILED, 60)
 WAITS = Condition("gitea@sparta", Reason.AWAITS_VAULT, "waits", since=60)
+LATE = Condition("gitea@sparta", Reason.BACKUP_OVERDUE, "is late", since=60)
 PAUSED = PullResult("sparta", paused=ReportedPause("repair", 9999))
 ALERTS = (
     "GitmeshNodeSilent",
@@ -42,6 +44,7 @@ def with_backup(due: int, *uncovered: str) -> PullResult:
         (PullResult("sparta"), 0, 5, "GitmeshNodeSilent"),
         (with_backup(-43200), 0, 60, "GitmeshBackupLate"),
         (with_backup(60, 'postgres@sparta.a"b'), 0, 60, "GitmeshDataNotBackedUp"),
+        (replace(with_backup(-7200), conditions=[LATE]), 0, 60, "GitmeshBackupLate"),
         (PAUSED, 0, 5, None),
         (PullResult("sparta", conditions=[DOWN, DOWN]), 1, 60, "GitmeshFailed"),
         (PullResult("sparta", stale="git is gone"), 75, 60, "GitmeshTakesNoDeploys"),

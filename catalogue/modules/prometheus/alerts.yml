@@ -25,8 +25,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is not accepting deploys; run gitmesh doctor on that node'
+      # A node reports a frequent backup as overdue in less than 12 hours.
       - alert: GitmeshBackupLate
-        expr: (time() - gitmesh_backup_last_timestamp_seconds) and (time() - gitmesh_backup_due_timestamp_seconds > 43200)
+        expr: |
+          (time() - gitmesh_backup_last_timestamp_seconds) and on (instance, name) (
+            time() - gitmesh_backup_due_timestamp_seconds > 43200
+            or label_replace(gitmesh_condition_since_timestamp_seconds{reason="backup-overdue"}, "name", "$1", "subject", "(.*)")
+          )
         labels: {severity: critical}
         annotations:
           summary: 'The last backup of {{ $labels.name }} is {{ $value | humanizeDuration }} old'

@@ -31,6 +31,7 @@ containers:
           scrape_configs:
             - job_name: 'open/${consumer:as}'
               metrics_path: '${consumer:path}'
+              fallback_scrape_protocol: PrometheusText0.0.4
               static_configs: [{targets: ['${consumer:address}'], labels: {job: '${consumer:as}'}}]
       '/etc/prometheus/token/${consumer:as}.yml':
         each: scrape-token
@@ -38,6 +39,7 @@ containers:
           scrape_configs:
             - job_name: 'token/${consumer:as}'
               metrics_path: '${consumer:path}'
+              fallback_scrape_protocol: PrometheusText0.0.4
               authorization: {credentials: '${consumer:token}'}
               static_configs: [{targets: ['${consumer:address}'], labels: {job: '${consumer:as}'}}]
       '/etc/prometheus/password/${consumer:as}.yml':
@@ -46,6 +48,7 @@ containers:
           scrape_configs:
             - job_name: 'password/${consumer:as}'
               metrics_path: '${consumer:path}'
+              fallback_scrape_protocol: PrometheusText0.0.4
               basic_auth: {username: '${consumer:user}', password: '${consumer:prefix}${consumer:password}'}
               static_configs: [{targets: ['${consumer:address}'], labels: {job: '${consumer:as}'}}]
     mounts:

@@ -1,6 +1,7 @@
 """Prometheus loads the alert rules and receives the metrics of pulls."""
 
 import json
+import re
 import shlex
 from typing import Any
 from urllib.parse import urlencode
@@ -8,6 +9,12 @@ from urllib.parse import urlencode
 from tests.apps.app import App
 from tests.apps.site import Site
 from tests.apps.wait import wait_until
+
+
+def prepare(site: Site) -> None:
+    """Remove a setting that Debian's Prometheus 2 rejects, and whose effect is its default."""
+    file = site.home / "modules/prometheus/module.yaml"
+    file.write_text(re.sub(r" *fallback_scrape_protocol: .*\n", "", file.read_text()))
 
 
 def call(site: Site, path: str) -> Any:
