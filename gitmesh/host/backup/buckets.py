@@ -172,11 +172,14 @@ class SegmentedBucket:
             os.utime(file, (0, 0))
         return names
 
-    def _changed_files(self, parent: str, snapshot: str) -> Iterator[str]:
+    def _changed_files(self, parent: str, snapshot: str) -> set[str]:
         output = self._repository.run("diff", "--json", "--quiet=false", "--no-lock", parent, snapshot)
-        for line in output.splitlines():
-            if line.startswith(b"{") and (path := json.loads(line).get("path")):
-                yield Path(path).name
+        messages = [json.loads(line) for line in output.splitlines() if line.startswith(b"{")]
+        changed = {Path(each["path"]).name for each in messages if "path" in each}
+        # Output in another format must not pass for unchanged placeholders.
+        if not messages or not changed.issuperset(self._pending):
+            raise BackupError(f"restic did not list the changes to the bucket {self._bucket}")
+        return changed
 
     def _start_over(self) -> NoReturn:
         self._inventory.clear()

@@ -216,3 +216,11 @@ def test_restore_checks_first_and_resumes_after_the_last_segment(site, monkeypat
     allowed += [put_object] * 6
     assert target.promote() == target.promote()
     assert site.contents() == expected and not list(target.inbox().glob("*.zip"))
+
+
+def test_placeholders_are_not_trusted_without_a_comparison(site, monkeypatch):
+    site.back_up()
+    run = Repository.run
+    monkeypatch.setattr(Repository, "run", lambda *args: b"" if "diff" in args else run(*args))
+    with pytest.raises(BackupError):
+        site.back_up()
