@@ -59,8 +59,7 @@ def check_space(transfer: Transfer, needs: Iterable[SpaceNeed]) -> None:
         by_disk.setdefault(Path(mount_of(need.folder)).stat().st_dev, []).append(need)
     for shared in by_disk.values():
         if shortage := _describe_shortage(shared):
-            largest = max(shared, key=lambda each: each.size).part
-            raise NoSpaceError(f"{shortage}; {_describe_options(transfer, largest)}")
+            raise NoSpaceError(f"{shortage}; {_describe_options(transfer, shared)}")
 
 
 def _describe_shortage(needs: Sequence[SpaceNeed]) -> str | None:
@@ -83,11 +82,22 @@ def _describe_shortage(needs: Sequence[SpaceNeed]) -> str | None:
     return None
 
 
-def _describe_options(transfer: Transfer, largest: Part) -> str:
+def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
+    largest = max(needs, key=lambda each: each.size).part
     command = f"gitmesh restore {transfer.assignment} --at {largest.source.location}"
     options = ["free up space there"]
     if largest.target.kind is Storage.DIRECTORY:
         options.append(f"use another disk with `{command} --place {largest.name}=PATH`")
+    else:
+        # A provider cannot move while the restore is open.
+        steps = dict.fromkeys(_describe_relocation(each) for each in needs if each.part == largest)
+        options.append(f"revert the restore's commit, {', '.join(steps)}, and restore again")
     if others := [f"--only {each.name}" for each in transfer.parts if each != largest]:
         options.append(f"omit {largest.name} with `{command} {' '.join(others)}`")
     return ", or ".join(options)
+
+
+def _describe_relocation(need: SpaceNeed) -> str:
+    if f"/{TRANSFERS}/" in str(need.folder):
+        return f"mount a larger disk at /{TRANSFERS}"
+    return f"move the server to a larger disk with `gitmesh place {need.part.target.provider} DIRECTORY PATH --sync`"

@@ -15,7 +15,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.backup.restore_space import SpaceNeed, check_space
 from gitmesh.host.data.drivers.base import NoSpaceError
-from gitmesh.host.data.journal import TransferJournal, load_journals
+from gitmesh.host.data.journal import TRANSFERS, TransferJournal, load_journals
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.pull import transfer_worker
 from tests.cli.commands.test_backup import APP, deploy, notes, run_on  # noqa: F401 - a fixture
@@ -115,3 +115,14 @@ def test_download_shows_progress_until_it_is_reverted(saved: World, monkeypatch:
         saved.pull("athens")
     assert any("MB remaining" in each for each in shown)
     assert not pull(saved) and note(saved).read_text() == "second"
+
+
+@pytest.mark.parametrize("folder", [f"{TRANSFERS}/r1", "srv/s3"])
+def test_refused_bucket_names_the_remedy_for_the_full_disk(tmp_path: Path, folder: str) -> None:
+    target = Endpoint(Storage.BUCKET, "athens", "notes", "s3@athens")
+    part = Part("objects", Endpoint(Storage.POINT, "athens", "1"), target)
+    transfer = Transfer(id="r1", as_="notes", assignment=APP, parts=(part,))
+    with pytest.raises(NoSpaceError) as raised:
+        check_space(transfer, [SpaceNeed(part, tmp_path / folder, 1 << 60, 1)])
+    is_download, message = TRANSFERS in folder, str(raised.value)
+    assert (TRANSFERS in message, "gitmesh place s3@athens" in message) == (is_download, not is_download)
