@@ -100,4 +100,5 @@ def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
 def _describe_relocation(need: SpaceNeed) -> str:
     if f"/{TRANSFERS}/" in str(need.folder):
         return f"mount a larger disk at /{TRANSFERS}"
-    return f"move the server to a larger disk with `gitmesh place {need.part.target.provider} DIRECTORY PATH --sync`"
+    command = f"gitmesh place {need.part.target.provider} DIRECTORY PATH --sync"
+    return f"move the server to a larger disk with `{command}`"
