@@ -15,10 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 from stat import S_ISREG
 
-from gitmesh import fsops
 from gitmesh.core.model.backup import PartSize
+from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.points import PART_TAG, walk
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved, literal_pattern
+from gitmesh.host.backup.scratch_copy import ScratchCopy
 from gitmesh.host.node.programs import run
 
 _TRANSFER_FOLDERS = (".gitmesh.staging-*", ".gitmesh.replaced-*")
@@ -26,9 +27,8 @@ _TIMESTAMP_SLACK_SECONDS = 2
 """File systems round timestamps down."""
 _CATCH_UP_SECONDS = 300
 """A longer upload is repeated before the pause, which would otherwise upload all changes since its start."""
-_COPY_ENTRIES, _COPY_BYTES = 5000, 64 << 20
-"""How much a pause copies aside instead of starting restic."""
-_TAR = ("tar", "--format=posix", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*")
+_COPY_BYTES = 10 << 30
+"""The largest scratch copy. Each backup writes and reads all of it."""
 
 
 class SourceDirectory:
@@ -73,30 +73,34 @@ class UnmarkedFiles:
         self.directories = [each for each in directories if each.needs_pause]
         self.sizes: dict[str, PartSize] = {}
         self._saved: Saved | None = None
-        self.scanned, self._is_small = 0, False
+        self._copy: ScratchCopy | None = None
+        self.scanned = 0
 
     def prepare(self, scanned: int, on_scan: Callable[[int], None]) -> None:
-        """Upload the bulk of the files. `scanned` is the last time that `on_scan` received, or 0."""
+        """Copy or upload the files. `scanned` is the last time that `on_scan` received, or 0."""
         self.scanned = scanned
-        # restic first loads its index, which grows with the marked data. A copy keeps that out of the pause.
-        self._is_small = self._has_live_data and self._list_if_small() is not None
-        if self._is_small or not self.directories:
+        if not self.directories:
             return
         for _ in range(2):
             started = int(time.time())
             # After a sync, the next write to a memory-mapped file updates its modification time.
             run("sync", "--file-system", *(each.path for each in self.directories))
-            self._mark_changes()
+            has_changes = self._mark_changes()
             self.scanned = started
             on_scan(started)
+            # restic first loads its index, which grows with the marked data. A copy keeps that out of the
+            # pause. Files that rarely change, such as program code, need neither.
+            if has_changes and self._has_live_data and self._start_copy():
+                break
             self._saved = self._repository.backup(*self._arguments(), allow_vanished=True)
             if time.time() - started < _CATCH_UP_SECONDS:
                 break
 
     def capture(self, deadline: float) -> None:
         """Secure the files' present state before the monotonic `deadline`. Raises `BackupError`."""
-        if not self.directories or (self._is_small and self._copy_aside()):
+        if not self.directories or (self._copy and self._copy.update(self._paths(), deadline)):
             return
+        self._copy = None
         if self._mark_changes(deadline) or self._saved is None:
             self._saved = self._repository.backup(*self._arguments(), limit=deadline - time.monotonic())
 
@@ -107,7 +111,10 @@ class UnmarkedFiles:
         if fallback:
             self._mark_changes()
             return self._repository.backup(*self._arguments(), allow_vanished=True)
-        return self._saved or self._save_copy()
+        if self._copy:
+            return self._save_copy(self._copy)
+        assert self._saved is not None
+        return self._saved
 
     def _arguments(self) -> list[str]:
         options = ["--tag=files"]
@@ -142,36 +149,30 @@ class UnmarkedFiles:
                     _update_ctime(path)
         return changed
 
-    def _list_if_small(self) -> list[str] | None:
-        paths, size = [], 0
-        for path, found in self._entries():
-            paths.append(path)
-            size += found.st_size
-            if len(paths) > _COPY_ENTRIES or size > _COPY_BYTES:
-                return None
-        return paths
+    def _paths(self) -> Iterator[str]:
+        return (path for path, _ in self._entries())
 
-    def _copy_aside(self) -> bool:
-        """Copy the files into an archive, and return whether that succeeded."""
-        if (paths := self._list_if_small()) is None:
+    def _start_copy(self) -> bool:
+        """Copy the files if that leaves room for the dumps, and return whether the copy exists."""
+        size = sum(each.size for each in self.sizes.values())
+        if size > min(_COPY_BYTES, spare_bytes(self._scratch) // 4):
             return False
-        names, archive = self._scratch / "files.list", self._scratch / "files.tar"
-        fsops.write(names, b"\0".join(map(os.fsencode, paths)))
-        selection = ("--no-recursion", "--null", f"--files-from={names}")
-        return run(*_TAR, "--create", f"--file={archive}", *selection).returncode == 0
+        copy = ScratchCopy(self._scratch, self.scanned - _TIMESTAMP_SLACK_SECONDS)
+        if not copy.fill(self._paths()):
+            copy.remove()
+            return False
+        self._copy, self._saved = copy, None
+        return True
 
-    def _save_copy(self) -> Saved:
+    def _save_copy(self, copy: ScratchCopy) -> Saved:
         """Save the copy by relative paths, which gives its files their original paths in the snapshot."""
-        copy, archive = self._scratch / "files.copy", self._scratch / "files.tar"
-        fsops.make_directory(copy, 0o700)
-        done = run(*_TAR, "--extract", "--same-permissions", f"--file={archive}", f"--directory={copy}")
-        if done.returncode:
-            raise BackupError(f"cannot copy files to {copy}: {done.stderr[:300]}")
         options = ["--tag=files", "--force"]
         for each in self.directories:
-            options += each.exclude_options(str(copy.resolve()))
+            options += each.exclude_options(str(copy.folder))
         paths = (each.path.lstrip("/") for each in self.directories)
-        return self._repository.backup(*options, "--", *paths, cwd=copy)
+        saved = self._repository.backup(*options, "--", *paths, cwd=copy.folder)
+        copy.remove()
+        return saved
 
 
 def _exclusion_regex(folder: str, patterns: Iterable[str]) -> re.Pattern[str]:

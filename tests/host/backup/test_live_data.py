@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
 from gitmesh.core.model.backup import DAY, WHOLE, PartSize, Point, Retention
-from gitmesh.host.backup.directories import SourceDirectory
+from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
 from gitmesh.host.backup.points import expire_points, fetch_point, list_points, retained_points
 from gitmesh.host.backup.restic import BackupCause, Repository, Saved
 from tests.host.backup.test_points import fails, repository, slow, take  # noqa: F401 - a fixture
@@ -59,6 +60,45 @@ def test_the_walk_skips_marked_and_excluded_data_and_follows_no_link(data: Path)
     assert directory.live == {f"{data}/files/media"}
     walked = {os.path.relpath(path, data) for path, _ in directory.unmarked_entries()}
     assert walked == {".", "index", "files", "link"}
+
+
+def copied_files(data: Path) -> UnmarkedFiles:
+    """Return prepared files without a repository, so that any use of restic fails."""
+    (scratch := data.parent / "scratch").mkdir()
+    directory = SourceDirectory("data", str(data), ("**/*.log",), ("files/media",))
+    files = UnmarkedFiles(cast(Repository, None), [directory], scratch)
+    files.prepare(0, lambda _: None)
+    return files
+
+
+def test_the_pause_copies_only_changes_and_starts_no_restic(data: Path) -> None:
+    for name in ("deleted\n\udcff", "renamed/inner/file", "replaced/file", "table"):
+        (data / name).parent.mkdir(parents=True, exist_ok=True)
+        (data / name).write_text("old")
+    os.truncate(data / "table", 65 << 20)
+    os.utime(data / "table", (DAY, DAY))
+    copy = Path(f"{data.parent}/scratch/files.copy{data}")
+    with (data / "index").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        mapped.write(b"a")
+        files = copied_files(data)
+        mapped.write(b"b")
+    table = (copy / "table").stat()
+    (data / "deleted\n\udcff").unlink()
+    (data / "renamed").rename(data / "new")
+    (data / "replaced").rename(data / "moved")
+    (data / "replaced").symlink_to("moved")
+    files.capture(time.monotonic() + 300)
+    assert (copy / "table").stat().st_ctime_ns == table.st_ctime_ns
+    assert (copy / "replaced").is_symlink()
+    for name in ("table", "replaced"):
+        (copy / name).unlink()
+    assert contents(copy) == {"index": "abd", "new/inner/file": "old", "moved/file": "old"}
+
+
+def test_the_copy_observes_the_pause_limit(data: Path) -> None:
+    files = copied_files(data)
+    with fails(BackupCause.TIMEOUT):
+        files.capture(time.monotonic())
 
 
 def test_fallback_points_expire_no_consistent_point() -> None:
