@@ -16,6 +16,8 @@ CACHE = f"{HOME}/git"
 BACKUPS = f"{HOME}/backups"
 BACKUP_CACHE = "var/cache/gitmesh"
 """restic's cache and the scratch space. They are outside `HOME`, which every pull scans."""
+PAUSE_GUARD = "gitmesh-unpause.service"
+"""The unit that exists while a backup pauses an application."""
 BACKUP_UNITS = ("gitmesh-backup.service", "gitmesh-backup-2.service", "gitmesh-backup-3.service")
 COUNTERS = f"{HOME}/trust/state.json"
 """The highest sequence number seen from each signer, which prevents rollback attacks."""

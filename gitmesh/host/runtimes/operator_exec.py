@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 import subprocess
+import time
 from collections.abc import Sequence
+from contextlib import suppress
 
 from msgspec import Struct
 
 from gitmesh.host.fill.holes import parse_owner
+from gitmesh.host.node.home import PAUSE_GUARD
+from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.container_exec import enter_container
 from gitmesh.trust.secret import Secret
 
@@ -70,5 +74,14 @@ def _podman_exec(container: str, command: Sequence[str], user: str | None, termi
         *["--tty"] * terminal,
         *([f"--user={user}"] if user else []),
     ]
+    _await_backup_pause()
     code = subprocess.run(["podman", "exec", *options, container, *command], check=False).returncode
     return code if code >= 0 else 128 - code
+
+
+def _await_backup_pause() -> None:
+    """podman cannot enter a paused container. The guard ends every pause after `max-pause`."""
+    pausing = ("activating", "active", "deactivating")
+    with suppress(ContainerError):  # without systemd, backups pause nothing
+        while run("systemctl", "is-active", PAUSE_GUARD).stdout.strip() in pausing:
+            time.sleep(0.2)

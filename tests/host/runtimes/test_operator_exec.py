@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from gitmesh.cli.main import cli
-from gitmesh.host.runtimes.operator_exec import CLIENTS
+from gitmesh.host.runtimes.operator_exec import CLIENTS, run_in_container
 from tests.cli.mesh_setup import gitmesh
 from tests.host.servers import ADDRESS, ADMIN, mariadb_in, postgres_in, redis_in
 from tests.world import World, git
@@ -103,6 +103,15 @@ def test_database_clients_use_the_login_of_a_moved_service(tmp_path, servers, po
     deploy(world)
     assert query("app.pg", "-Atc", who) != before
     assert podman.run("exec", "hellas.postgres.postgres", "ls", "-A", "/dev/shm") == ""
+
+
+def test_a_command_waits_for_the_pause_of_a_backup(podman, tmp_path):
+    podman.start("paused", "sleep", "120")
+    (states := tmp_path / "states").write_text("activating\nactive\ndeactivating\ninactive\n")
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\nhead -n 1 {states}; sed -i 1d {states}\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    assert run_in_container("paused", ["true"], None, terminal=False) == 0
+    assert not states.read_text()
 
 
 # Keep this test last: `settled` replaces the PostgreSQL adapter for the rest of the module.
