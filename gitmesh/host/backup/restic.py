@@ -260,14 +260,16 @@ class Repository(Struct, frozen=True):
             options, environment = stack.enter_context(self._connection(errors.name))
             if is_backup:
                 environment["RESTIC_PROGRESS_FPS"] = "1"
-            turns = None
+            turns, program = None, [_program()]
             if takes_turns and limit == LONG_SECONDS and storage.bytes_per_second and storage.cache:
                 lock = storage.cache / ("upload.lock" if is_backup else "download.lock")
                 fsops.make_directory(lock, 0o700)
                 turns = os.open(lock, os.O_RDONLY)
                 stack.callback(os.close, turns)
+                # If this process is killed, nothing would continue a restic that waits for its turn.
+                program = ["setpriv", "--pdeathsig=KILL", "--", *program]
             process = subprocess.Popen(
-                [_program(), "--quiet", *_storage_options(storage), *options, *arguments],
+                [*program, "--quiet", *_storage_options(storage), *options, *arguments],
                 env={**inherited, **environment},
                 cwd=cwd,
                 stdin=subprocess.DEVNULL,

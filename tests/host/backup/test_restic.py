@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
+import multiprocessing
 import os
+import select
 import socket
 import time
 from collections.abc import Iterator
@@ -83,6 +86,23 @@ def test_concurrent_uploads_share_the_limit(
     with ThreadPoolExecutor() as pool:
         saved = list(pool.map(lambda each: limited(each, MIB).backup(data), (repository, other)))
     assert sum(each.size for each in saved) / (time.monotonic() - started) < 1.3 * MIB
+
+
+def test_a_killed_worker_leaves_no_suspended_restic(repository: Repository, tmp_path: Path) -> None:
+    (lock := tmp_path / "cache/upload.lock").mkdir(parents=True)
+    fcntl.flock(turn := os.open(lock, os.O_RDONLY), fcntl.LOCK_EX)
+    upload, data = limited(repository, 1024).backup, random_files(tmp_path / "data", 1)
+    (worker := multiprocessing.get_context("fork").Process(target=upload, args=(data,))).start()
+    while not (child := Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().strip()):
+        assert worker.is_alive()
+        time.sleep(0.1)
+    while "(stopped)" not in Path(f"/proc/{child}/status").read_text():
+        time.sleep(0.1)
+    restic = os.pidfd_open(int(child))
+    worker.kill()
+    assert select.select([restic], [], [], 30)[0]
+    for each in (turn, restic):
+        os.close(each)
 
 
 def test_vanished_files_are_accepted(repository: Repository, tmp_path: Path) -> None:
