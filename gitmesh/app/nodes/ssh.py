@@ -22,7 +22,7 @@ KEY_ONLY = (
 NO_PROMPTS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 """SSH options that also rule out questions about passphrases and host keys."""
 _KEEPALIVE = ("-o", "ServerAliveInterval=30")
-"""NAT gateways drop a connection that is silent while apt works. A shared login keeps its first options."""
+"""NAT gateways drop a connection during a long, silent step. A shared login keeps its first options."""
 
 _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- {sudo} "$@"; exec "$@"'
 """A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
@@ -107,7 +107,7 @@ def root_command(route: Route, words: Sequence[str], options: Sequence[str]) -> 
     """Return the command that `run_as_root` runs. Pass its result to `check_login`."""
     announced = ["sh", "-c", f'echo {_STARTED} >&2; exec "$@"', "sh", *words]
     shared = () if route.host == HERE else sharing_options(route.host)
-    return _command(route, announced, (*options, *_KEEPALIVE, *shared), sudo="sudo -n")
+    return _command(route, announced, (*options, *shared), sudo="sudo -n")
 
 
 def check_login(route: Route, code: int, stderr: bytes, stdout: bytes = b"") -> None:
@@ -184,4 +184,4 @@ def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None =
 
 def _command(route: Route, words: Sequence[str], options: Sequence[str], *, sudo: str) -> list[str]:
     as_root = ["sh", "-c", _AS_ROOT.format(sudo=sudo), "sh", *words]
-    return as_root if route.host == HERE else [*route.ssh(*options), shlex.join(as_root)]
+    return as_root if route.host == HERE else [*route.ssh(*options, *_KEEPALIVE), shlex.join(as_root)]
