@@ -73,6 +73,10 @@ class Unpacker:
                 )
             with self._stage() as staging:
                 self._write_items(contents, parent + slash, staging, progress)
+                if self.done.size != size and not self.done.skipped:
+                    raise CommandError(
+                        f"received {self.done.size} of {size} bytes\ndelete {staging} to start again"
+                    )
                 _require_absent(destination)
                 (staging / name).rename(destination)
         except OSError as error:

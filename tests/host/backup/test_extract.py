@@ -137,6 +137,12 @@ def test_names_and_links_stay_inside_the_folder(tmp_path: Path) -> None:
     assert files_in(tmp_path) == {"out/data/a": b"ab", "out/data/z": b"ab"}
 
 
+def test_missing_content_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(CommandError):
+        unpack_data(some_files("data/a"), tmp_path, size=4)
+    assert not (tmp_path / "data").exists()
+
+
 def test_nothing_is_overwritten(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("mine")
     with pytest.raises(CommandError):
@@ -164,7 +170,7 @@ def test_an_interruption_keeps_whole_files_for_the_next_run(tmp_path: Path) -> N
     assert files_in(partial / "data") == {"a": b"ab"} and not (tmp_path / "data").exists()
     assert Unpacker(tmp_path, "other").done == Unpacked()
     (partial / "data/b").touch()  # as if Ctrl-C came right after its creation
-    assert unpack_data(some_files("data/b"), tmp_path) == Unpacked("point", items=2, files=2, size=4)
+    assert unpack_data(some_files("data/b"), tmp_path, 4) == Unpacked("point", items=2, files=2, size=4)
     assert files_in(tmp_path) == {"data/a": b"ab", "data/b": b"ab"}
 
 
