@@ -40,6 +40,9 @@ def test_postgres_keeps_the_search_path_and_the_owners_of_extensions() -> None:
             owned = it.ask("SELECT extname FROM pg_extension WHERE pg_get_userbyid(extowner) = current_user")
             assert owned == [["pgcrypto"]]
         it.ask("DROP EXTENSION pgcrypto")
+        it.ask("CREATE EXTENSION hstore SCHEMA public", "ALTER TABLE t ADD tags hstore")
+        recipe = """sed '/^CREATE SCHEMA /a CREATE EXTENSION IF NOT EXISTS "hstore";'"""
+        assert_succeeded(it.restore(f"""pg_dump --schema='"App"' {it.name} | {recipe}"""))
 
 
 def test_mariadb_saves_working_views_and_reports_what_it_cannot_save(tmp_path: Path) -> None:

@@ -38,8 +38,10 @@ _DATABASES = "SELECT datname FROM pg_database"
 _ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
-_TRUSTED_EXTENSIONS = """SELECT name FROM pg_available_extension_versions
-JOIN pg_available_extensions USING (name) WHERE version = default_version AND trusted"""
+_TRUSTED_EXTENSIONS = """SELECT name FROM pg_available_extension_versions v
+JOIN pg_available_extensions USING (name)
+WHERE version = default_version AND to_jsonb(v) ->> 'trusted' = 'true'"""
+"""PostgreSQL 12 has no column `trusted`."""
 _ALLOWS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = '{}'"
 """A query that returns no row if the database does not exist."""
 _DEFAULT_SETTINGS_WARNING = (

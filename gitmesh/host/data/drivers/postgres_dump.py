@@ -141,8 +141,9 @@ class PostgresDump:
             self._schemas.add(_unquote(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
         elif found := _EXTENSION.match(statement):
             self.lacks_extensions = False
-            if _unquote(found[1]) in self._own_extensions:  # an extension's owner cannot be changed later
-                return f"SET ROLE {ours};\n{statement}RESET ROLE;\n"
+            # Its owner cannot be changed later, and the statement in NO_EXTENSIONS names no schema.
+            role = ours if _unquote(found[1]) in self._own_extensions else "NONE"
+            return f"BEGIN; SET LOCAL ROLE {role}; SET LOCAL search_path = public;\n{statement}COMMIT;\n"
         elif statement.startswith(_RIGHTS):
             return statement if self._roles_exist(_GRANTEE.findall(statement)) else ""
         elif found := _OWNER.fullmatch(statement):
@@ -190,14 +191,15 @@ class PostgresDump:
         """Return the statement that sets the search path for a load. It is known as early as `options`.
 
         A function that a column or index calls may rely on the database's path, whereas the dump's own
-        statements rely on `pg_catalog` coming first.
+        statements rely on `pg_catalog` coming first, as it does unless it is named.
         """
         schemas = "'$user'"
         for each in self._properties:
             if not each["role"] and (found := _SEARCH_PATH.fullmatch(each["rest"])):
                 schemas = found[1]
         schemas = _USERS_SCHEMA.sub(f'"{self._restore.database.name}"', schemas)
-        return f"SET search_path = pg_catalog, {schemas}, public;\n"
+        named = (each for each in schemas.split(", ") if each.strip("'\"") != "pg_catalog")
+        return f"SET search_path = {', '.join((*named, 'public'))};\n"
 
     def settings(self, database: str) -> str:
         """Return the statements that apply the dump's settings, comment and grants to `database`.
