@@ -35,7 +35,10 @@ def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> R
     """Return the application `name`. For a removed one, `MODULE@NODE` may select another node."""
     changes: Changes = {}
     if not matching_ids(name, checkout.mesh.assignments):
-        if removed := find_removed(status, name) or find_removed(status, module_of(name)):
+        assigned = {identity_of(each, None): id_ for id_, each in checkout.mesh.assignments.items()}
+        if name in assigned:
+            name = assigned[name]
+        elif removed := find_removed(status, name) or find_removed(status, module_of(name)):
             name = name if "@" in name else removed.assignment
             changes = _assignment_file(checkout, removed, name)
             checkout = checkout.with_files(changes)

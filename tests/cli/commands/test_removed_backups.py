@@ -67,8 +67,8 @@ def test_removed_application_is_listed_extracted_and_restored(
     extract = ("--extract=data/note", f"--to={tmp_path / 'out'}", f"--root={removed.root('delphi')}")
     gitmesh(removed, "restore", "notes", *extract)
     assert [each.read_text() for each in tmp_path.glob("out/**/note")] == ["first"]
-    for _ in range(2):  # as after Ctrl-C
-        result = gitmesh(removed, "restore", f"notes@{node}", "-y", "--wait=0")
+    for name in (f"notes@{node}", IDENTITY):  # as after Ctrl-C
+        result = gitmesh(removed, "restore", name, "-y", "--wait=0")
         assert result.exit_code == 0, result.output
     assert open_mesh(removed.mesh).mesh.assignments[f"notes@{node}"].restore.request == 1
     removed.deploy()
