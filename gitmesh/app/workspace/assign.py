@@ -30,6 +30,7 @@ from gitmesh.app.workspace.assignment_draft import (
     set_default_names,
 )
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.data_notes import earlier_backup_notes
 from gitmesh.app.workspace.file_headings import add_assignment_headings
 from gitmesh.app.workspace.save_edits import MeshEdit, is_of_module
 from gitmesh.catalogue.image_facts import image_warnings
@@ -157,6 +158,7 @@ def complete_assignment(
     pin_current_providers(draft, id_)
     return [
         *named,
+        *earlier_backup_notes(draft.checkout, id_),
         *(
             f"warning: {each.message}; for details, run gitmesh catalogue lint"
             for each in image_warnings(module)

@@ -8,6 +8,21 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.data.removed_backups import has_backups
+from gitmesh.core.model.identity import make_identity
+from gitmesh.core.model.ids import module_of, node_of
+
+
+def earlier_backup_notes(before: Checkout, id_: str) -> Iterator[str]:
+    """Warn if the new assignment `id_` starts empty and takes over the backups of a purged application."""
+    record, identity = before.record, make_identity(module_of(id_), node_of(id_))
+    with_data = {each.as_ for each in record.assignments.values()}
+    with_data.update(each.as_ for each in record.orphans.values())
+    if id_ not in before.mesh.assignments and identity not in with_data and has_backups(record, identity):
+        yield (
+            f"warning: {id_} starts empty and takes over the backups of the removed {identity}, which then "
+            "expire as usual; to keep them, give the assignment another `as` before you deploy it"
+        )
 
 
 def transfer_notes(after: Checkout) -> Iterator[str]:

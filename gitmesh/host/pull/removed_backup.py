@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.backup import DAY, Point, RemovedState
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.points import list_points, repository_of
-from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
+from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUPS
@@ -69,9 +69,7 @@ class RemovedBackup(BackupJob):
     def _kept(self) -> KeptPasswords:
         try:
             return kept_passwords(self.root.path, self.bundle.files, self.name)
-        except UnknownSecretError as error:  # the pull may see the removal before the vault does
-            raise BackupError(str(error), BackupCause.PENDING) from None
-        except (SopsReadError, SopsEncryptError) as error:
+        except (UnknownSecretError, SopsReadError, SopsEncryptError) as error:
             raise BackupError(str(error)) from None
 
     def _delete(self) -> None:

@@ -119,6 +119,26 @@ def test_new_identity_inherits_no_secret_of_the_backups(removed: World) -> None:
     assert not git(removed.mesh, "status", "-s")
 
 
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.parametrize("has_backups", [True, False])
+def test_purged_application_is_assigned_again(removed: World, has_backups: bool) -> None:
+    key = secret(removed, f"{APP}.key")
+    purge_data(removed)
+    if not has_backups:
+        change(removed, "purge", "--backups", "notes")
+        change(removed, "purge", REQUEST, "--done")
+    assigned = gitmesh(removed, "assign", "notes", "athens")
+    assert assigned.exit_code == 0 and (IDENTITY in assigned.output) == has_backups
+    deploy(removed)
+    removed.pull("delphi")
+    assert not removed.pull("athens").conditions and not note(removed).exists()
+    assert (secret(removed, f"{APP}.key") == key) == has_backups
+    (point,) = backup(removed, "list")["sets"][APP]["points"]
+    listing = gitmesh(removed, "restore", "notes", "--extract=data", f"--root={removed.root('athens')}")
+    assert point["id"] in listing.stdout and ("data/note" in listing.stdout) == has_backups
+
+
 def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:
     backup(world, "enable", URL, "--wait=0")
     world.deploy()
