@@ -215,7 +215,6 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
     commit: str = ""
     needs: tuple[str, ...] | None = None
     """The point's snapshots besides `id` and `files`."""
-    parts: tuple[PartSize, ...] | None = None
     fallback: bool | None = None
     """Whether data that needs a pause was saved without one, so that it may be inconsistent."""
 

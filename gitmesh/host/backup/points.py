@@ -11,10 +11,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec import Struct, ValidationError, convert
-from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.core.model.backup import DAY, Manifest, PartSize, Point, Retention
+from gitmesh.core.model.backup import DAY, Manifest, Point, Retention
 from gitmesh.core.model.codec import DecodeError, decode_document
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
@@ -49,7 +48,6 @@ def point_tags(point: Point) -> list[str]:
     names = ("time", "files", "size", "reason", "commit")
     tags = ["point", *(f"{name}={getattr(point, name)}" for name in names)]
     tags += (f"needs={each}" for each in point.needs or ())
-    tags += (f"parts={each.name}:{each.size}:{each.files}" for each in point.parts or ())
     if point.fallback:
         tags.append("fallback=true")
     return [f"--tag={each}" for each in tags]
@@ -83,12 +81,7 @@ def _complete_points(snapshots: Sequence[Json], generation: int) -> list[Point]:
 def _parse_point(snapshot: Json, generation: int) -> Point:
     fields = dict(tag.partition("=")[::2] for tag in snapshot["tags"])
     fields.update(id=snapshot["short_id"], generation=generation, needs=_tagged(snapshot, "needs") or None)
-    fields.pop("parts", None)
-    parts = []
-    for each in _tagged(snapshot, "parts"):
-        name, size, files = each.split(":")
-        parts.append(PartSize(name, int(size), int(files)))
-    return replace(convert(fields, Point, strict=False), parts=tuple(parts) or None)
+    return convert(fields, Point, strict=False)
 
 
 def _tagged(snapshot: Json, name: str) -> list[str]:

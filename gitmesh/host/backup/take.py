@@ -222,7 +222,6 @@ def _save_manifest(root: RootDir, repository: Repository, request: PointRequest)
         files=manifest.files,
         size=size,
         needs=tuple(sorted(needs - {manifest.files})) or None,
-        parts=manifest.parts or None,
         fallback=manifest.fallback or None,
     )
     saved = repository.backup("--force", *point_tags(point), MANIFEST, "keys", *paths, cwd=root.path / spool)

@@ -127,10 +127,11 @@ def test_marked_data_is_read_once_after_the_pause(
         (data / name).chmod(mode)
     point = take(store, data, pause=pause, **MEDIA)
     assert len(snapshots) == (3 if is_small else 4)
-    assert (point.parts, point.fallback) == ((PartSize("data", 13, 3),), None)
     expire_points(store, 1, ())
     assert list_points(store, 1) == [point]
-    restored = fetch_point(store, point.id, data.parent / "out").directories["data"]
+    fetched = fetch_point(store, point.id, data.parent / "out")
+    assert (fetched.manifest.parts, point.fallback) == ((PartSize("data", 13, 3),), None)
+    restored = fetched.directories["data"]
     assert contents(restored) == {"index": "paused", "files/media/old": "old", "files/media/new": "late"}
     assert {name: (restored / name).stat().st_mode & 0o7777 for name in modes} == modes
 
@@ -138,7 +139,7 @@ def test_marked_data_is_read_once_after_the_pause(
 @slow
 def test_a_marked_directory_needs_no_pause(store: Repository, data: Path) -> None:
     point = take(store, data, extended=True, live={"data": (WHOLE,)}, pause=lambda: pytest.fail("paused"))
-    assert (point.files, point.parts, point.fallback) == ("", (PartSize("data", 6, 2),), None)
+    assert (point.files, point.size, point.fallback) == ("", 6, None)
     store.run("forget", *point.needs)
     assert list_points(store, 1) == []
 
