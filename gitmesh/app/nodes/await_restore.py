@@ -19,16 +19,24 @@ from gitmesh.report.status import APPLIED, MeshStatus
 
 _PATIENCE_SECONDS = 150
 """How long a failure may last. Nodes report the lost data as a failure until all of them have pulled."""
+_STALL_MINUTES = 120
 _UNRELATED = {*BACKUP_REASONS, Reason.AWAITS_CERTIFICATE}
 
 
 def await_restore(
-    folder: Path, ids: Collection[str], minutes: int, on_waiting: Callable[[str], None]
+    folder: Path, ids: Collection[str], minutes: int | None, on_waiting: Callable[[str], None]
 ) -> bool:
-    """Return True once main's assignments `ids` run, or False if main needs approval. Raises CommandError."""
-    checkout = open_mesh(folder)
+    """Return True once main's assignments `ids` run, or False if main needs approval. Raises CommandError.
+
+    Without `minutes`, the wait lasts as long as the nodes report progress.
+    """
+    checkout, activities = open_mesh(folder), set[str]()
 
     def remaining(round_: Round) -> list[str]:
+        for node in round_.status.nodes:
+            for each in node.conditions:
+                if each.reason is Reason.TRANSFERRING and each.subject in ids:
+                    activities.add(f"{each.subject} {each.message}")
         for id_ in ids:
             if restore_phase(checkout, round_.status, id_) is TransferPhase.ABORTED:
                 details = WaitResult(Outcome.FAILED, round_, list(ids)).describe(folder)
@@ -43,14 +51,19 @@ def await_restore(
         return not is_behind and not _concerns(cause, {*ids, *map(node_of, ids)})
 
     goal = Goal(ids, remaining, is_unrelated, patience=_PATIENCE_SECONDS)
-    result = await_deployment(checkout, goal, minutes, on_waiting)
+    while True:
+        known = len(activities)
+        result = await_deployment(checkout, goal, _STALL_MINUTES if minutes is None else minutes, on_waiting)
+        if result.outcome is not Outcome.TIMED_OUT or minutes is not None or len(activities) == known:
+            break
     if result.outcome in (Outcome.HEALTHY, Outcome.AWAITS_APPROVAL):
         return result.outcome is Outcome.HEALTHY
     details = result.describe(folder)
     if result.outcome is Outcome.TIMED_OUT:
-        message = (
-            f"the restore is still in progress after {minutes} min, and continues on the nodes\n\n{details}"
-        )
+        state = f"is still in progress after {minutes}"
+        if minutes is None:
+            state = f"has reported no progress for {_STALL_MINUTES}"
+        message = f"the restore {state} min, and continues on the nodes\n\n{details}"
         raise CommandError(message, "gitmesh status --watch")
     message = f"the restore is stuck; the nodes keep trying until you revert its commit\n\n{details}"
     raise CommandError(message, "gitmesh status")

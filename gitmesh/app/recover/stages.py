@@ -53,8 +53,8 @@ class MeshRecovery(Struct, frozen=True):
     options: RecoverOptions
     on_step: StepCallback
 
-    def run(self, minutes: int, on_waiting: Callable[[str], None]) -> None:
-        """Run the remaining stages, and wait up to `minutes` for the services.
+    def run(self, minutes: int | None, on_waiting: Callable[[str], None]) -> None:
+        """Run the remaining stages, and wait for the services as `await_restore` does.
 
         Data is requested in a second deployment: a replaced node treats everything in its first one as lost,
         which keeps services from starting empty, but also ignores `fresh`.
@@ -73,7 +73,7 @@ class MeshRecovery(Struct, frozen=True):
                 stage()
                 self.plan.done.append(name)
                 self.plan.save(self.folder)
-        if minutes:
+        if minutes != 0:
             self._announce("Wait until the services are running.")
             ids = [each.target for each in self.plan.services if not (each.missing or each.stranded)]
             if not await_restore(self.folder, ids, minutes, on_waiting):

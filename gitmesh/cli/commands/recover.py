@@ -78,7 +78,7 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     help="Accept or skip restore points that may be inconsistent. Default: ask.",
 )
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@wait_option("the restored services to run", default=120)
+@wait_option("the restored services to run", default=None)
 @click.option(
     "--restic", is_flag=True, hidden=True, is_eager=True, expose_value=False, callback=_serve_restic
 )
@@ -91,7 +91,7 @@ def recover(
     s3_lookup: str | None,
     allow_fallback: bool | None,
     yes: bool,
-    wait: int,
+    wait: int | None,
     form: str,
     **settings: Any,
 ) -> None:

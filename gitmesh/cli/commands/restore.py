@@ -76,7 +76,7 @@ _PROGRESS_SECONDS = 15
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @implied_sync_option
-@wait_option("the restored services to run", default=120)
+@wait_option("the restored services to run", default=None)
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
 @on_option
 @repo_option
@@ -96,7 +96,7 @@ def restore(
     allow_fallback: bool,
     keep_images: bool,
     yes: bool,
-    wait: int,
+    wait: int | None,
     source: str | None,
     on: str | None,
     repo: Path | None,
@@ -191,7 +191,7 @@ def _restore_point(
     credentials: Path | None,
     *,
     yes: bool,
-    wait: int,
+    wait: int | None,
     form: str,
 ) -> None:
     from gitmesh.app.nodes.await_restore import await_restore
@@ -215,10 +215,10 @@ def _restore_point(
     show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")
     if proposal:
         result, following = "awaits-merge", f"{following}  # once merged"
-    elif wait and await_restore(folder, [id_], wait, lambda why: show(f"waiting: {why}")):
+    elif wait != 0 and await_restore(folder, [id_], wait, lambda why: show(f"waiting: {why}")):
         result, following = "running", "gitmesh purge  # lists the replaced data after the next deployment"
         show(f"{id_} is restored and running")
-    elif wait:
+    elif wait != 0:
         result, following = "awaits-approval", "gitmesh approve"
     document = {"v": 1, "assignment": id_, "point": chosen.point.id, "result": result, "next": [following]}
     document["skipped"] = chosen.skipped
