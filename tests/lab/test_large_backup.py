@@ -73,14 +73,18 @@ PLAIN_RESTORE = f"""\
 sync --file-system /root/plain
 """
 RESTORE = f"""\
+systemctl reset-failed gitmesh.service
 systemctl start --no-block gitmesh.service
-while [ -e {DATA}/rejected ]; do sleep 0.5; done
+while [ -e {DATA}/rejected ]; do
+  if grep -s '"phase": "aborted"' /var/lib/gitmesh/transfers/*/journal.json; then exit 1; fi
+  sleep 0.5
+done
 for each in postgres mariadb; do
   until [ {DATA}/$each.last -nt /root/point.json ]; do sleep 0.5; done
 done
 """
 SAMPLE_MEMORY = """\
-while sleep 1; do
+while sleep 1 >/dev/null 2>&1; do
   for pid in $(pgrep -f '^[^ ]*python.* (backup run|pull --transfer)'); do
     grep -s VmHWM /proc/$pid/status
   done
@@ -91,7 +95,9 @@ set -e
 
 @pytest.fixture(scope="module")
 def library(house):  # noqa: F811 - the imported fixture
-    module = MODULE
+    node, module = house.lab[FIRST_NODE], MODULE
+    # This disk holds restic's cache and every copy of the databases.
+    node.enclosure.run("mount", "-o", "remount,size=4g", f"{node.folder}/overlay")
     for name, connect in CONNECT.items():
         image = re.search(r"image: (\S+)", house.file(f"modules/{name}/module.yaml").read_text())[1]
         module += CLIENT.replace("NAME", name).replace("IMAGE", image).replace("CONNECT", connect)
@@ -127,7 +133,8 @@ def remove_files(node):
 
 
 def read_rows(node, client):
-    return set(node.run("sh", "-c", f"{client} {DATABASE}", given="SELECT name FROM files;").said.split())
+    query = f"{client} {DATABASE} 2>/dev/null"  # podman may print warnings
+    return set(node.run("sh", "-c", query, given="SELECT name FROM files;").said.split())
 
 
 def run_measured(node, script):
@@ -147,9 +154,9 @@ def last_pause(node):
 @pytest.mark.parametrize("restic", RESTICS)
 @pytest.mark.parametrize("count", COUNTS)
 def test_every_restored_row_has_its_file(library, count, restic):
-    node = library.lab[FIRST_NODE]
-    workers = "systemctl list-units --quiet 'gitmesh-backup*'"
-    library.until("the node is idle", lambda: library.is_settled() and not node.shell(workers).strip())
+    node, peaks = library.lab[FIRST_NODE], []
+    workers = "systemctl list-units --no-legend 'gitmesh-backup*'"
+    library.until("the node is idle", lambda: library.is_settled() and not node.shell(workers).strip(), 1800)
     node.shell(f"ln -sf {RESTICS[restic]} /usr/local/bin/restic")
     print(f"\n{count} files, {node.shell('restic version').strip()}")
     add_files(node, count)
@@ -159,12 +166,15 @@ def test_every_restored_row_has_its_file(library, count, restic):
         saved = {client: read_rows(node, client) for client in (PSQL, MYSQL)}
         ours, memory = run_measured(node, "gitmesh backup run library --format json > /root/point.json")
         print(f"{step}: {ours} s, {ours / plain:.2f}x plain, {memory} MiB, paused for {last_pause(node)} s")
-        assert not json.loads((node.home / "point.json").read_text())["results"][0]["point"].get("fallback")
-    print(node.shell("du -sm /var/cache/gitmesh /root/rows.sql"))
+        point = json.loads((node.home / "point.json").read_text())["results"][0]["point"]
+        assert not point.get("fallback")
+        peaks.append(memory)
+    print(node.shell("du -sm /var/cache/gitmesh /root/rows.sql", check=False))
 
     plain, _ = run_measured(node, PLAIN_RESTORE)
     remove_files(node)
-    library.next_minute()
+    listing = "gitmesh backup list --format json"
+    library.until("the point is listed", lambda: point["id"] in library.sh(listing, check=False))
     library.sh(f"touch {DATA}/rejected; gitmesh restore library --yes --wait 0; gitmesh deploy")
     ours, memory = run_measured(node, RESTORE)
     print(f"restore: {ours} s, {ours / plain:.2f}x plain, {memory} MiB")
@@ -177,3 +187,4 @@ def test_every_restored_row_has_its_file(library, count, restic):
     remove_files(node)
     library.next_minute()
     library.sh("gitmesh deploy && git fetch --quiet")
+    assert all(0 < each < 100 for each in (*peaks, memory))
