@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.transfer import Transfer, TransferProgress
+from gitmesh.core.model.transfer import Storage, Transfer, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
 
 SILENT_SECONDS = 300
@@ -142,4 +142,6 @@ def _prerequisite(transfer: Transfer, node: str, phase: Phase) -> tuple[set[str]
         needs[Phase.STOPPED] = ({*transfer.nodes, *voters(transfer)}, Phase.READY)
     if node == transfer.leader:
         needs |= {Phase.COMMITTED: (voters(transfer), Phase.STAGED), Phase.DONE: (targets, Phase.PROMOTED)}
+    if node == transfer.leader and transfer.has_source(Storage.POINT):
+        needs[Phase.READY] = (targets, Phase.READY)  # download no directory if a provider refuses its part
     return needs.get(phase, (set(), phase))

@@ -122,7 +122,10 @@ class TransferPhase(StrEnum):
 
 
 class Offer(Struct, frozen=True):
-    """How to fetch a node's exports: the rsync `port`, sealed `passwords` by node, and `sizes` by part."""
+    """How to fetch a node's exports: the rsync `port`, sealed `passwords` by node, and `sizes` by part.
+
+    While it is still downloading its exports, the leader of a restore reports only their sizes.
+    """
 
     port: int
     passwords: Mapping[str, str]

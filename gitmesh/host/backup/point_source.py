@@ -18,7 +18,14 @@ from gitmesh.host.backup.download import download, merge
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
-from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, TransferError
+from gitmesh.host.data.drivers.base import (
+    DUMP,
+    DownloadError,
+    NoSpaceError,
+    NotYetError,
+    PartContext,
+    TransferError,
+)
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.data.journal import TRANSFERS, load_state, save_state
@@ -121,7 +128,7 @@ class PointSource(Struct, frozen=True):
         except StoppedError as error:
             raise NoSpaceError(str(error)) from None
         except BackupError as error:
-            kind = NoSpaceError if error.cause is BackupCause.DISK_FULL else TransferError
+            kind = NoSpaceError if error.cause is BackupCause.DISK_FULL else DownloadError
             why = without_secrets(str(error), self.bundle)
             raise kind(f"cannot read the restore point {point.location}: {why}") from None
 

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
 
-from gitmesh.core.model.transfer import Part, Storage, Transfer
+from gitmesh.core.model.transfer import Offer, Part, Storage, Transfer, TransferProgress
 from gitmesh.host.backup.batches import Extent
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.data.drivers.base import NoSpaceError, PointTarget
-from gitmesh.host.data.executor import Executor, RemoteExports
+from gitmesh.host.data.executor import Executor
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import mount_of
 
@@ -28,23 +28,32 @@ class SpaceNeed(Struct, frozen=True):
     entries: int
 
 
-def check_restore(executor: Executor, remote: RemoteExports) -> None:
-    """Check the space once per attempt, before the first download. Afterwards, the disks are watched."""
+def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
+    """Check the space once per attempt, before the first download. Afterwards, the disks are watched.
+
+    Only the leader can read the point, so it records the sizes of the providers' parts for its report.
+    """
     receipt = f"{TRANSFERS}/{executor.transfer.id}/parts/space.checked"
-    if not executor.root.exists(receipt):
-        check_space(executor.transfer, _space_needs(executor, remote))
-        executor.root.write(receipt, b"")
-
-
-def _space_needs(executor: Executor, remote: RemoteExports) -> Iterator[SpaceNeed]:
+    if executor.root.exists(receipt):
+        return
+    extents = {}
     for part in (*executor.incoming, *executor.outgoing):
+        if part.source.node != executor.node:
+            if leader is None or leader.offer is None:
+                return
+            extents[part] = Extent(leader.offer.sizes[part.name], 0)
+        elif isinstance(source := executor.source(executor.context(part)), PointSource):
+            extents[part] = source.extent()
+    check_space(executor.transfer, _space_needs(executor, extents))
+    if executor.outgoing and not executor.journal.exports:
+        sizes = {part.name: extents[part].size for part in executor.outgoing}
+        executor.record(offer=Offer(port=0, passwords={}, sizes=sizes))
+    executor.root.write(receipt, b"")
+
+
+def _space_needs(executor: Executor, extents: Mapping[Part, Extent]) -> Iterator[SpaceNeed]:
+    for part, extent in extents.items():
         context = executor.context(part)
-        if part.name in remote:
-            extent = Extent(remote[part.name][1], 0)
-        elif isinstance(source := executor.source(context), PointSource):
-            extent = source.extent()
-        else:
-            continue
         if part in executor.outgoing:
             yield SpaceNeed(part, context.scratch, extent.size, extent.entries)
         elif isinstance(target := executor.target(context), PointTarget):
@@ -84,17 +93,18 @@ def _describe_shortage(needs: Sequence[SpaceNeed]) -> str | None:
 
 def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
     largest = max(needs, key=lambda each: each.size).part
+    # Backups continue after a refusal, so the newest point may soon hold the unwanted data.
     command = f"gitmesh restore {transfer.assignment} --at {largest.source.location}"
     options = ["free up space there"]
     if largest.target.kind is Storage.DIRECTORY:
-        options.append(f"use another disk with `{command} --place {largest.name}=PATH`")
+        options.append(f"use another disk with `--place {largest.name}=PATH`")
     else:
         # A provider cannot move while the restore is open.
         steps = dict.fromkeys(_describe_relocation(each) for each in needs if each.part == largest)
-        options.append(f"revert the restore's commit, {', '.join(steps)}, and restore again")
+        options.append(f"revert the restore's commit, {', '.join(steps)}")
     if others := [f"--only {each.name}" for each in transfer.parts if each != largest]:
-        options.append(f"omit {largest.name} with `{command} {' '.join(others)}`")
-    return ", or ".join(options)
+        options.append(f"omit {largest.name} with `{' '.join(others)}`")
+    return f"{', or '.join(options)}; then repeat `{command}` with your other options"
 
 
 def _describe_relocation(need: SpaceNeed) -> str:

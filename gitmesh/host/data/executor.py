@@ -79,6 +79,8 @@ class Executor(Struct, kw_only=True):
             case Phase.OFFERED | Phase.RELEASED:
                 for part, final in _round(self.outgoing, is_bulk=step.phase is Phase.OFFERED):
                     self._offer(part, final=final)
+                if step.phase is Phase.OFFERED:
+                    self.record(offer=None)  # so far it had only a restore's sizes
             case Phase.READY | Phase.STAGED:
                 for part, final in _round(self.incoming, is_bulk=step.phase is Phase.READY):
                     self._receive(part, remote, final=final)

@@ -29,6 +29,7 @@ from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.backup.restore_space import check_restore
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.base import (
+    DownloadError,
     NoSpaceError,
     NotYetError,
     PartContext,
@@ -140,7 +141,7 @@ class _TransferWorker:
         self._log, self._bundle_name, self._quick_polls = log, "", 0
         self._published: object = None
         self._shown_at = self._entered_at = time.monotonic()
-        self._back_off = self._retry_at = 0
+        self._back_off = self._tried_at = self._retry_at = 0
 
     @property
     def _own(self) -> TransferProgress:
@@ -159,6 +160,7 @@ class _TransferWorker:
                 return None
             if self._clock() < self._retry_at and self._root.exists(f"{VOLATILE}/{self._id}/back-off"):
                 return _STUCK_POLL_SECONDS
+            self._tried_at = self._clock()
             try:
                 self._read_peers()
                 with data_lock(self._root.path, self._executor.transfer.as_):
@@ -204,6 +206,8 @@ class _TransferWorker:
             executor.settle()
             step = self._next_step()
             if isinstance(step, AwaitPeers):
+                if executor.node != executor.transfer.leader and executor.incoming:
+                    self._check_space()  # while the leader downloads this node's parts
                 self._serve()
                 return self._await(step)
             self._enter(step)
@@ -225,8 +229,8 @@ class _TransferWorker:
             self._serve()  # let the peers copy at the same time
             self._publish()
         remote = self._remote_exports() if copies else {}
-        if self._is_downloading and (copies or (phase is Phase.OFFERED and executor.outgoing)):
-            check_restore(executor, remote)
+        if copies or (phase is Phase.OFFERED and executor.outgoing):
+            self._check_space()
         self._note("copying")
         self._shown_at = self._entered_at = time.monotonic()
         # Let a running pull finish before the stop, or it would delay the report of that stop.
@@ -237,6 +241,12 @@ class _TransferWorker:
         self._log(f"{executor.transfer.assignment}: transfer {self._id} is {phase}")
         if copies and phase is Phase.READY:
             self._read_peers()
+
+    def _check_space(self) -> None:
+        if self._is_downloading:
+            check_restore(self._executor, self._peers.get(self._executor.transfer.leader))
+            if self._executor.outgoing:
+                self._publish()
 
     def _read_peers(self) -> None:
         transfer = self._executor.transfer
@@ -311,16 +321,18 @@ class _TransferWorker:
                 executor.settle()
             return 0
         if self._is_downloading:
-            self._delay_next_try()
+            self._delay_next_try(error)
         elif self._own.phase is Phase.OFFERED and is_full:
             executor.discard()  # other services need the space
         executor.record(error=self._own.error or why if self._own.phase is Phase.ABORTED else why)
         return _STUCK_POLL_SECONDS
 
-    def _delay_next_try(self) -> None:
-        """Double the wait, because downloads may cost money. A try that worked for long starts it afresh."""
-        has_worked = self._clock() - self._retry_at > _MAX_BACK_OFF_SECONDS
-        doubled = 0 if has_worked else 2 * self._back_off
+    def _delay_next_try(self, error: Exception) -> None:
+        """Double the wait after a costly try. A download that worked for long starts it afresh."""
+        duration, is_download = self._clock() - self._tried_at, isinstance(error, DownloadError)
+        if not is_download and duration < _STUCK_POLL_SECONDS:  # such as a provider that is still starting
+            return
+        doubled = 0 if is_download and duration > _MAX_BACK_OFF_SECONDS else 2 * self._back_off
         self._back_off = min(doubled or _STUCK_POLL_SECONDS, _MAX_BACK_OFF_SECONDS)
         self._retry_at = self._clock() + self._back_off
         self._root.write(f"{VOLATILE}/{self._id}/back-off", b"")  # `pull --retry` removes it

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app import restore_point
+from gitmesh.app.backup import reassign
 from gitmesh.app.nodes.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
@@ -27,6 +27,7 @@ def unit(world: World) -> str:
     return (world.root("athens") / f"var/lib/gitmesh/files/{APP}/notes.json").read_text()
 
 
+@pytest.mark.system
 def test_restore_onto_another_disk_spares_foreign_and_replaced_data(saved: World) -> None:
     with small_disk(disk := saved.root("athens") / "mnt/disk"):
         (disk / "photo").write_text("precious")
@@ -48,6 +49,7 @@ def test_restore_onto_another_disk_spares_foreign_and_replaced_data(saved: World
         assert (disk / "photo").exists() and (disk / "notes/note").exists()
 
 
+@pytest.mark.system
 def test_partial_restore_replaces_one_that_does_not_fit(
     notes: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -83,9 +85,7 @@ def test_nothing_is_requested_without_consent_or_for_unknown_parts(
     head = git(notes.mesh, "rev-parse", "HEAD")
     consistent = Point(generation=1, time=1, id="aaaa1111", commit=head)
     points = (consistent, replace(consistent, time=2, id="bbbb2222", fallback=True))
-    monkeypatch.setattr(
-        restore_point, "backups_of", lambda _: BackupReport({APP: BackupStatus(points=points)})
-    )
+    monkeypatch.setattr(reassign, "backups_of", lambda _: BackupReport({APP: BackupStatus(points=points)}))
 
     refused = gitmesh(notes, "restore", "notes", "--yes", "--wait=0")
     assert refused.exit_code == 2 and f"--at {consistent.id}" in refused.output
@@ -95,6 +95,7 @@ def test_nothing_is_requested_without_consent_or_for_unknown_parts(
     assert restore(notes, "--allow-fallback")["point"] == "bbbb2222"
 
 
+@pytest.mark.system
 def test_directory_that_lost_its_marker_is_restored(saved: World) -> None:
     pull(saved)
     note(saved).with_name(".gitmesh").unlink()

@@ -7,18 +7,24 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from gitmesh.app.nodes import await_restore
+from gitmesh.app.nodes.await_deployment import WaitResult, await_deployment
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer, TransferPhase
 from gitmesh.fsops import RootDir
+from gitmesh.host.backup.batches import Extent
+from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.host.backup.restore_space import SpaceNeed, check_space
-from gitmesh.host.data.drivers.base import NoSpaceError
+from gitmesh.host.data.drivers.base import NoSpaceError, NotYetError, TransferError
+from gitmesh.host.data.drivers.directory import DirectoryTarget
 from gitmesh.host.data.journal import TRANSFERS, TransferJournal, load_journals
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.pull import transfer_worker
-from tests.cli.commands.test_backup import APP, deploy, notes, run_on  # noqa: F401 - a fixture
+from tests.cli.commands.test_backup import APP, MODULE, deploy, gitmesh, notes, run_on  # noqa: F401 - a fixture
 from tests.cli.commands.test_restore_point import note, pull, restore, saved  # noqa: F401 - a fixture
 from tests.real import require
 from tests.world import World, git
@@ -75,23 +81,32 @@ def test_refused_restore_reads_no_content_and_backups_continue(notes: World, tmp
 
 
 @pytest.mark.system
-def test_failing_download_backs_off_and_then_finishes(saved: World, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("step", "error", "times"),
+    [
+        ((Repository, "dump"), BackupError, [0, 20, 60, 140]),
+        ((DirectoryTarget, "space_needed"), TransferError, list(range(0, 200, 20))),
+    ],
+)
+def test_only_costly_failures_back_off(
+    saved: World, monkeypatch: pytest.MonkeyPatch, step: tuple[type, str], error: type, times: list[int]
+) -> None:
     def fail(*_: object) -> None:
         attempts.append(saved.now)
-        raise BackupError("the storage is unreachable")
+        raise error("unreachable")
 
     attempts: list[int] = []
     restore(saved)
     saved.deploy()
     with monkeypatch.context() as outage, RootDir(saved.root("athens")) as root:
-        outage.setattr(Repository, "dump", fail)
+        outage.setattr(*step, fail)
         saved.pull("athens")
         attempts.clear()
         installed, id_ = saved.installed("athens"), journal(saved).transfer.id
         worker = transfer_worker._TransferWorker(installed, root, id_, lambda: saved.now, print)
         for _ in range(10):
             saved.pass_time(int(worker.advance() or 0))
-    assert [each - attempts[0] for each in attempts] == [0, 20, 60, 140]
+    assert [each - attempts[0] for each in attempts] == times
     assert not pull(saved) and note(saved).read_text() == "first"
 
 
@@ -126,3 +141,47 @@ def test_refused_bucket_names_the_remedy_for_the_full_disk(tmp_path: Path, folde
         check_space(transfer, [SpaceNeed(part, tmp_path / folder, 1 << 60, 1)])
     is_download, message = TRANSFERS in folder, str(raised.value)
     assert (TRANSFERS in message, "gitmesh place s3@athens" in message) == (is_download, not is_download)
+
+
+@pytest.mark.system
+def test_default_wait_lasts_while_there_is_progress(saved: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def download(*_: object) -> None:
+        raise NotYetError(f"downloaded {min(len(waits), 3)} MB")
+
+    def wait_briefly(checkout: Any, goal: Any, minutes: int, on_waiting: Any) -> WaitResult:
+        waits.append(minutes)
+        pull(saved)
+        return await_deployment(checkout, goal, 0, on_waiting)
+
+    waits: list[int] = []
+    restore(saved)
+    saved.deploy()
+    monkeypatch.setattr(PointSource, "extent", download)
+    monkeypatch.setattr(await_restore, "await_deployment", wait_briefly)
+    for options in (["--wait=5"], []):
+        assert gitmesh(saved, "restore", "notes", "-y", *options).exit_code == 1
+    assert waits == [5, 120, 120, 120]
+
+
+@pytest.mark.system
+def test_provider_refuses_before_its_part_is_downloaded(
+    saved: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def download(*_: object) -> None:
+        raise NotYetError("downloading")
+
+    fields = " ".join(f"${{rows:{each}}}" for each in ("host", "port", "database", "user", "password"))
+    module = MODULE.replace("requires:", "requires:\n  rows: {module: postgres-database}")
+    saved.write("modules/notes/module.yaml", module.replace("files: {", f"files: {{/rows: '{fields}', "))
+    saved.write("assignments/delphi/postgres.yaml", "holds: [mesh-store]\n")
+    deploy(saved)
+    restore(saved)
+    saved.edit("assignments/athens/notes.yaml", ["restore", "only"], ["rows"])
+    deploy(saved)
+    monkeypatch.setattr(PointSource, "extent", lambda _: Extent(3_000_000, 1))
+    monkeypatch.setattr(PointSource, "observe", download)
+    with disk_at(saved.root("delphi") / "var/lib/gitmesh/transfers"):
+        for node in ("athens", "delphi", "athens"):
+            saved.pull(node)
+    progress = journal(saved).progress
+    assert progress.phase is TransferPhase.ABORTED and "rows 3 MB" in progress.error, progress

@@ -127,3 +127,12 @@ def test_node_that_has_not_joined_a_retry_is_not_silent() -> None:
         {"a": TransferProgress(phase=Phase.ABORTED)},
     )
     assert next_step(transfer_between("a", "b", ["a", "b"]), "b", own, peers, 1000) == AwaitPeers(("a",))
+
+
+def test_restore_downloads_directories_only_after_its_providers_are_ready() -> None:
+    transfer, point = transfer_between("a", "a", ["a", "a"], ["a", "b"]), Endpoint(Storage.POINT, "a", "1")
+    transfer = replace(transfer, parts=tuple(replace(each, source=point) for each in transfer.parts))
+    offered, ready = TransferProgress(phase=Phase.OFFERED), TransferProgress(phase=Phase.READY)
+    assert next_step(transfer, "a", offered, {"b": offered}, 0) == AwaitPeers(("b",))
+    assert next_step(transfer, "b", offered, {"a": offered}, 0) == Enter(Phase.READY)
+    assert next_step(transfer, "a", offered, {"b": ready}, 0) == Enter(Phase.READY)

@@ -42,6 +42,10 @@ class NoSpaceError(TransferError):
     """The data does not fit. A restore aborts, because another try would fill the disk again."""
 
 
+class DownloadError(TransferError):
+    """The backup storage failed. Retries slow down, because downloads may cost money."""
+
+
 class NotYetError(Exception):
     """A step must wait for something that is in progress. Status shows the message as progress."""
 
