@@ -23,6 +23,7 @@ from gitmesh.host.backup.download import download, merge
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.trust.secret import Secret
 from tests.host.backup.storage_servers import ADDRESS, rest_storage
+from tests.real import require
 
 OUTAGE_SECONDS = int(os.environ.get("GITMESH_OUTAGE_SECONDS", "0"))
 FILE_BYTES = 800_000
@@ -124,6 +125,37 @@ def test_download_survives_an_outage_and_a_kill(
     assert contents(download(repository, sources, work, size=size)) == contents(data)
     print(f"downloaded {link.delivered / size:.2f} times the data")
     assert link.delivered <= 1.3 * size
+
+
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.usefixtures("each_restic")
+def test_shared_folders_keep_their_owners_after_an_interrupted_merge(
+    linked: tuple[Repository, Link], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def owners(folder: Path) -> dict[Path, object]:
+        found = {each.relative_to(folder): each.stat() for each in (folder, *folder.rglob("*"))}
+        return {path: (each.st_uid, each.st_gid, each.st_mode) for path, each in found.items()}
+
+    def interrupt(_: Path) -> None:
+        raise KeyboardInterrupt
+
+    require(os.geteuid() == 0, "only root can change owners")
+    repository, data, work = linked[0], tmp_path / "data", tmp_path / "work"
+    live = data / "shared/live"
+    for name in ("a/1", "b/1", "../unmarked"):
+        (live / name).parent.mkdir(parents=True, exist_ok=True)
+        (live / name).write_bytes(b"content")
+    for owner, path in enumerate((data, *data.rglob("*")), start=900):
+        os.chown(path, owner, owner)
+        path.chmod(0o2750)
+    saved = (repository.backup(str(live)), repository.backup(f"--exclude={live}", str(data)))
+    sources = [(each.id, str(data)) for each in saved]
+    monkeypatch.setattr("gitmesh.host.backup.download._MIN_BATCH_BYTES", 1)
+    with monkeypatch.context() as killed, pytest.raises(KeyboardInterrupt):
+        killed.setattr(Path, "rmdir", interrupt)
+        download(repository, sources, work, size=21)
+    assert owners(download(repository, sources, work, size=21)) == owners(data)
 
 
 def test_too_many_hard_links_stay_in_one_batch() -> None:
