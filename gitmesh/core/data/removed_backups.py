@@ -13,7 +13,7 @@ def next_removed_backups(mesh: Mesh, before: Record, after: Record) -> dict[str,
     if not can_read(after.formats or FIRST_RELEASE, V0_4):
         return {}
     assigned = {each.as_ for each in after.assignments.values()}
-    states = {}
+    states: dict[str, RemovedState] = {}
     for identity in sorted(before.backups.keys() - assigned):
         last = before.removed_backups.get(identity)
         if last is RemovedState.PURGED:
