@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 
 import msgspec
 from msgspec import Struct
@@ -19,6 +20,8 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.model.backup import BackupSettings
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage
+from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.programs import has_systemd, run
 from gitmesh.trust.secret import Secret
 
 _MAX_NODES = 3
@@ -47,9 +50,7 @@ def check_storage(checkout: Checkout, settings: BackupSettings, credential: Secr
     if on_node := _probe_on_node(checkout, request, credential):
         result = on_node
     elif result.is_unreachable:
-        warn(
-            "warning: the storage is untested, because no node with gitmesh 0.4.0 or later responds over SSH"
-        )
+        warn("warning: the storage is untested, because no node could run the test over SSH")
         return False
     if result.error is None:
         return True
@@ -60,7 +61,18 @@ def check_storage(checkout: Checkout, settings: BackupSettings, credential: Secr
 def answer_probe(message: bytes) -> bytes:
     """Run the test that another machine requests with a line of JSON, followed by the credential."""
     line, _, credential = message.partition(b"\n")
-    return msgspec.json.encode(_probe_here(msgspec.json.decode(line, type=_Request), Secret(credential)))
+    result = _probe_here(msgspec.json.decode(line, type=_Request), Secret(credential))
+    if result.is_unreachable and _pull_has_network_settings():
+        raise CommandError(f"the test cannot use the proxy or certificate settings of {SERVICE}")
+    return msgspec.json.encode(result)
+
+
+def _pull_has_network_settings() -> bool:
+    if not has_systemd(Path("/")):
+        return False
+    settings = run("systemctl", "show", "--property=Environment", SERVICE).stdout
+    settings += run("systemctl", "show-environment").stdout
+    return "_proxy=" in settings.lower() or "SSL_CERT_" in settings
 
 
 def _probe_here(request: _Request, credential: Secret) -> _Result:
