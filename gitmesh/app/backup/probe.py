@@ -95,9 +95,9 @@ def _probe_s3(storage: BackupStorage, pool: PoolManager, name: str, content: byt
         is_secure = url.scheme == "https"
         client = Minio(url.netloc, key_id, secret, secure=is_secure, region=region, http_client=pool)
         if storage.s3_lookup == "dns":
-            client.enable_virtual_style_endpoint()  # type: ignore[no-untyped-call]
+            client.enable_virtual_style_endpoint()  # type: ignore[no-untyped-call]  # untyped in minio
         elif storage.s3_lookup == "path":
-            client.disable_virtual_style_endpoint()  # type: ignore[no-untyped-call]
+            client.disable_virtual_style_endpoint()  # type: ignore[no-untyped-call]  # untyped in minio
         return client
 
     client, exists = connect(storage.s3_region or None), True

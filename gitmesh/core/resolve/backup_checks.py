@@ -17,7 +17,7 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 _SECTION = At("mesh.yaml", ("backup",))
 _MEMBER = r"(?:\\[^/]|[^\\\]/-])"
 _PATTERN = rf"(?:\\[^/]|[^\\\[]|\[\^?+(?:{_MEMBER}(?:-{_MEMBER})?)+\])*"
-"""The syntax of Go's `filepath.Match`, which restic applies to each component of a path."""
+"""The syntax of Go's path matching, which restic applies to each component of a path."""
 
 
 def check_backup_exclusions(draft: ResolutionDraft) -> Iterator[Refusal]:
