@@ -83,6 +83,14 @@ for each in postgres mariadb; do
   until [ {DATA}/$each.last -nt /root/point.json ]; do sleep 0.5; done
 done
 """
+# A restore signs in as in the official image: at the default socket, with the password.
+OPEN_MARIADB = """\
+run=/proc/$(podman inspect -f {{.State.Pid}} hellas.mariadb.mariadb)/root/run/mysqld
+mkdir -p $run && ln -sf /tmp/socket $run/mysqld.sock
+password=$(podman exec hellas.mariadb.mariadb sh -c 'cat $MARIADB_ROOT_PASSWORD_FILE')
+podman exec hellas.mariadb.mariadb mariadb -uroot -e "ALTER USER root@localhost IDENTIFIED VIA
+  mysql_native_password USING PASSWORD('$password') OR mysql_native_password USING PASSWORD('')"
+"""
 SAMPLE_MEMORY = """\
 while sleep 1 >/dev/null 2>&1; do
   for pid in $(pgrep -f '^[^ ]*python.* (backup run|pull --transfer)'); do
@@ -106,6 +114,7 @@ def library(house):  # noqa: F811 - the imported fixture
     house.sh(f"gitmesh assign library {FIRST_NODE} --place data={DATA}")
     house.deploy("Add the library")
     house.until("everything runs", house.is_settled, within=900)
+    house.sh(OPEN_MARIADB)
     key = f"--storage-key <(echo {CREDENTIAL.text()})"
     house.sh(f"gitmesh backup enable {URL} {key} --schedule yearly --wait 0; gitmesh deploy")
     house.sh(f"gitmesh backup enable {URL} && {PLAIN} init")
