@@ -1,6 +1,6 @@
 """Back up and restore a large library while clients add files, each before its row.
 
-`./dev soak` runs this with the file counts in GITMESH_LIBRARY_FILES. With `-s`, each case prints its figures.
+`./dev soak` raises the file counts in GITMESH_LIBRARY_FILES. With `-s`, each case prints its figures.
 """
 
 from __future__ import annotations
@@ -17,12 +17,8 @@ from tests.host.backup.storage_servers import CREDENTIAL
 from tests.lab.mesh import FIRST_NODE
 from tests.lab.test_backup import RESTIC, URL, house  # noqa: F401 - a fixture
 
-COUNTS = [int(each) for each in os.environ.get("GITMESH_LIBRARY_FILES", "0").split(",")]
-pytestmark = [
-    pytest.mark.system,
-    pytest.mark.real,
-    pytest.mark.skipif(not any(COUNTS), reason="large libraries are slow: ./dev soak runs them"),
-]
+COUNTS = [int(each) for each in os.environ.get("GITMESH_LIBRARY_FILES", "1000").split(",")]
+pytestmark = [pytest.mark.system, pytest.mark.real]
 RESTICS = {"debian": "/usr/bin/restic", "0.18": f"{sys.prefix}/forge/bin/restic"}
 DATA = "/root/library"
 MODULE = """\

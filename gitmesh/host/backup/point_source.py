@@ -147,9 +147,14 @@ class PointSource(Struct, frozen=True):
         part = self.context.part
         if part.target.kind in (Storage.DATABASE, Storage.BUCKET):
             dumps = manifest.buckets if part.target.kind is Storage.BUCKET else manifest.databases
-            for name, dump in dumps.items():
-                if dump.name == part.target.location:
-                    return name
+            # An application's PostgreSQL and MariaDB databases have the same name.
+            candidates = {name for name, dump in dumps.items() if dump.name == part.target.location}
+            if part.name in candidates:
+                return part.name
+            if len(candidates) > 1:
+                candidates -= {each.name for each in self.context.transfer.parts}
+            if len(candidates) == 1:
+                return candidates.pop()
         else:
             declared = self.bundle.declaration.assignments[self.context.transfer.assignment].directories
             for name in manifest.directories:
