@@ -74,7 +74,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
     require(WEED.exists(), "SeaweedFS is not installed")
     mariadb = Image(
         ("mariadb-server-core", "mariadb-client-core"),
-        ("/usr/bin/mariadb-dump", "/usr/bin/sed"),
+        ("/usr/bin/mariadb-dump", "/usr/bin/sed", "/usr/bin/sync", "/usr/bin/tail", "/usr/bin/du"),
         {"start": START_MARIADB},
         ("ENV PATH=/usr/sbin:/usr/bin", 'ENTRYPOINT ["/start"]'),
     )
