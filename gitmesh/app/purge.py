@@ -91,6 +91,11 @@ def find_backups_to_purge(checkout: Checkout, names: Iterable[str]) -> dict[str,
     status, described = collect_status(checkout.folder), {}
     for name in names:
         if not (found := matching_removed(status, name)):
+            if matching_ids(name, checkout.mesh.assignments):
+                raise RefusedError(
+                    f"`{name}` is still assigned, and only a removed application's backups can be purged\n"
+                    "to keep fewer points, lower `backup.keep` in mesh.yaml"
+                )
             message = f"`{name}` is not a removed application with backups\n{UNLISTED_HINT}"
             raise RefusedError(message, "gitmesh backup list")
         removed = found[only_match(name, list(found))]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -92,7 +93,7 @@ def request_restore(
     if changes or not _is_under_way(main.with_files(saved.changes), status, restore):
         draft, _ = open_assignment(checkout.with_files(changes), id_)
         put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
-        changes = {**changes, draft.path: draft.blob}
+        changes = {**saved.changes, **changes, draft.path: draft.blob}
         if has_uncommitted(folder, *changes):
             raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
         for each in main.with_files(changes).resolve()[1]:
@@ -110,6 +111,11 @@ def _plan_restore(
     point = select_point(id_, points, options.at)
     available = saved_data(checkout, id_, point)
     for name in options.only:
+        if "/" in name:
+            raise UsageError(
+                f"--only takes a whole requirement, not a path: {', '.join(available)}",
+                f"gitmesh restore {id_} --at {point.id} --extract {shlex.quote(name)} --to rescued",
+            )
         if name not in available:
             raise UsageError(f"the restore point has no `{name}`\n--only accepts: {', '.join(available)}")
     parts = [name for name in available if name in options.only or not options.only]

@@ -102,6 +102,8 @@ def _changed_files(
     has_new_credential = is_new or request.key_file or CREDENTIAL not in mesh.handed
     if has_new_credential:
         changes |= hand_secret(checkout, CREDENTIAL, credential, new=True).changes
+    else:
+        warn("keeping the stored credential; to replace it, pass --storage-key FILE")
     for each in exposed_input_warnings(checkout, filter(None, [request.key_file])):
         warn(each)
     edited = checkout.with_files(changes)

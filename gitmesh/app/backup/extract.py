@@ -134,7 +134,8 @@ def _read_here(request: ExtractRequest, root: Path) -> Iterator[tuple[Extraction
             listing = ["gitmesh", "restore", job.name, "--at", point.id, "--extract", error.nearest or "/"]
             raise UsageError(
                 f"`{request.path}` is not a file or folder in the restore point of {in_utc(point.time)}\n"
-                "a path starts with a requirement; if the file was already deleted, pass an earlier --at",
+                "a path starts with a requirement and has no wildcards\n"
+                "if the file was already deleted, pass an earlier --at",
                 f"{shlex.join(listing)}  # lists that folder",
             ) from None
         except (BackupError, TransferError, TarError, EOFError) as error:

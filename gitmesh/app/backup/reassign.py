@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from gitmesh.app.backup.removed import UNLISTED_HINT, find_removed
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids
+from gitmesh.app.workspace.allowances import clear_spent_allowances
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Changes, edit_errors
@@ -40,7 +41,7 @@ def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> R
             name = assigned[name]
         elif removed := find_removed(status, name) or find_removed(status, module_of(name)):
             name = name if "@" in name else removed.assignment
-            changes = _assignment_file(checkout, removed, name)
+            changes = {**_assignment_file(checkout, removed, name), **clear_spent_allowances(checkout)}
             checkout = checkout.with_files(changes)
         elif matching_ids(name, (each.assignment for each in checkout.record.orphans.values())):
             raise UsageError(f"`{name}` was removed, and no backups of it are listed\n{UNLISTED_HINT}")

@@ -47,7 +47,10 @@ def prompt_for_secret(name: str) -> str:
 
 @click.group(epilog="Example: gitmesh backup enable s3:https://s3.example.org/hellas")
 def backup() -> None:
-    """Enable, take and list encrypted backups."""
+    """Enable, take and list encrypted backups.
+
+    To get data back, use `gitmesh restore`.
+    """
 
 
 @backup.command(epilog="Example: gitmesh backup enable s3:https://s3.example.org/hellas")

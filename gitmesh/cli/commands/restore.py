@@ -120,10 +120,10 @@ def restore(
     """
     with report_errors_as(form):
         if extract is not None:
-            if file or source or only or places or keep_images:
-                raise UsageError(
-                    "--extract cannot be used with FILE, --database, --only, --place or --keep-images"
-                )
+            if file:
+                raise UsageError(f"unexpected argument `{file}`\n--extract takes one PATH, and --to FOLDER")
+            if source or only or places or keep_images:
+                raise UsageError("--extract cannot be used with --database, --only, --place or --keep-images")
             from gitmesh.app.backup.extract import ExtractRequest, open_extraction, send_extraction
 
             request = ExtractRequest(
