@@ -62,7 +62,7 @@ def check_orphan_ids(checkout: Checkout, found: OrphanedData, ids: Iterable[str]
     unknown = [each for each in ids if each not in found.known and each not in checkout.mesh.purges]
     if unknown:
         why = ", possibly because the mesh has validation errors" if found.refused else ""
-        command = "gitmesh check" if found.refused else "git fetch && gitmesh purge"
+        command = "gitmesh check" if found.refused else "gitmesh purge"
         owners = {id_: f"{each.assignment}.{each.requirement}" for id_, each in found.known.items()}
         named = {owner for name in unknown for owner in matching_ids(name, owners.values())}
         # A name may cover both an old copy and the only one, so deleting always takes the ID.

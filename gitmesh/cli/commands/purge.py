@@ -26,7 +26,7 @@ from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.data.orphans import describe_orphan, purge_warning
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.ids import orphan_order
-from gitmesh.core.model.record import Orphan, Record
+from gitmesh.core.model.record import EMPTY, Orphan, Record
 from gitmesh.report.safe import safe
 
 
@@ -57,14 +57,14 @@ def purge(
     from the node, or the database from its provider. Backups are kept until you purge them with --backups.
     """
     with report_errors_as(form):
-        checkout = open_to_edit(repo)
+        checkout = open_to_edit(repo, fetch=not done)
         requested = list(checkout.mesh.purges)
         if done and not orphans:
             raise _missing_id_error(requested)
         if backups and orphans:
             raise UsageError("--backups cannot be used with an ID\npurge data and backups separately")
         if backups:
-            _purge_backups(checkout.fetched(), backups, form, yes=yes)
+            _purge_backups(checkout, backups, form, yes=yes)
             return
         found = find_orphans(checkout)
         known = found.known
@@ -72,8 +72,8 @@ def purge(
             if form != "text":
                 raise UsageError("specify the ID of the data to purge", "gitmesh status --format json")
             _print_orphans(checkout.record, found, fetch_unrecorded_data(checkout))
-            if not known or checkout.record.transfers:
-                click.echo(f"the record is {checkout.where}; to update it, run: git fetch")
+            if checkout.record == EMPTY:
+                click.echo(f"the record is {checkout.where}")
             return
         if not done:
             check_orphan_ids(checkout, found, orphans)
@@ -117,7 +117,7 @@ def _print_orphans(record: Record, found: OrphanedData, unrecorded: list[str]) -
     for id_ in sorted({each.spec.assignment for each in record.transfers.values()}):
         click.echo(f"the old data of {id_} is listed after its transfer and the next deployment")
     if found.upcoming:
-        click.echo("also orphaned once this change is deployed and fetched:")
+        click.echo("also orphaned once this change is deployed:")
     for each in found.upcoming:
         click.echo(f"    {_orphan_line(each)}")
     if found.refused:

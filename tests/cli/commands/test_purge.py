@@ -114,7 +114,6 @@ def test_orphan_has_no_id_before_deploy(tmp_path: Path) -> None:
     assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "nothing is orphaned" in listed and "/var/lib/mesh/notes/data on delphi" in listed
-    assert listed.endswith(", as last fetched; to update it, run: git fetch\n")
     assert "o1" not in listed
     early = gitmesh("purge", "o1", "--yes", "--repo", world.mesh)
     assert early.exit_code == 3 and not (world.mesh / "purges.d").exists()
@@ -168,3 +167,13 @@ def test_missing_record_is_reported(tmp_path: Path) -> None:
 
 def test_pull_suggests_removing_completed_request() -> None:
     assert "gitmesh purge o12 --done" in as_text(PullResult("athens", remarks=[purged_message("o12")]))
+
+
+@pytest.mark.parametrize("arguments", [[], ["o1", "--yes"]])
+def test_new_orphans_need_no_manual_fetch(tmp_path: Path, arguments: list[str]) -> None:
+    world = with_notes(tmp_path)
+    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    world.commit_push()
+    assert world.deploy().refusals == ()
+    result = gitmesh("purge", *arguments, "--repo", world.mesh)
+    assert result.exit_code == 0 and "o1" in result.output
