@@ -81,7 +81,7 @@ def _describe_shortage(needs: Sequence[SpaceNeed]) -> str | None:
     total, free = sum(sizes.values()), status.f_bavail * status.f_frsize
     needed = total + min(total // 4, _MAX_RESERVE_BYTES)  # what `watch_restore` keeps free
     if free < needed:
-        parts = ", ".join(f"{name} {size // 10**6:,} MB" for name, size in sizes.items())
+        parts = ", ".join(f"{name} {max(size // 10**6, 1):,} MB" for name, size in sizes.items())
         return (
             f"the disk at {disk} has {free // 10**6:,} MB free, but the restore needs "
             f"{needed // 10**6:,} MB ({parts}, and a reserve)"

@@ -185,3 +185,11 @@ def test_provider_refuses_before_its_part_is_downloaded(
             saved.pull(node)
     progress = journal(saved).progress
     assert progress.phase is TransferPhase.ABORTED and "rows 3 MB" in progress.error, progress
+
+
+def test_refusal_does_not_show_a_small_part_as_empty(tmp_path: Path) -> None:
+    ends = Endpoint(Storage.POINT, "athens", "1"), Endpoint(Storage.DIRECTORY, "athens", "/data")
+    large, small = Part("data", *ends), Part("config", *ends)
+    transfer = Transfer(id="r1", as_="notes", assignment=APP, parts=(large, small))
+    with pytest.raises(NoSpaceError, match="config 1 MB"):
+        check_space(transfer, [SpaceNeed(large, tmp_path, 1 << 60, 1), SpaceNeed(small, tmp_path, 2000, 1)])
