@@ -34,6 +34,7 @@ from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import RecordedTransfer
+from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.core.resolve.upgrades import image_data_versions
 from gitmesh.report.status import MeshStatus
@@ -96,12 +97,24 @@ def request_restore(
         changes = {**saved.changes, **changes, draft.path: draft.blob}
         if has_uncommitted(folder, *changes):
             raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
-        for each in main.with_files(changes).resolve()[1]:
-            raise RefusedError(f"{each.subject}: {each.message}", f"gitmesh explain {each.code}")
+        _require_valid(main.with_files(changes))
         confirm(restore)
         write_changes(open_mesh(folder), changes)
         clone.commit(title, changes)
     return restore, push_or_propose(clone, title)
+
+
+def _require_valid(after: Checkout) -> None:
+    """Raise RefusedError if the mesh would not resolve with the restore."""
+    _, refusals = after.resolve()
+    if purges := [each.subject for each in refusals if each.code is Code.PURGE_REFUSED]:
+        raise RefusedError(
+            f"these purge requests conflict with the restore: {', '.join(purges)}\n"
+            "remove them, then repeat this command",
+            f"gitmesh purge {shlex.join(purges)} --done --sync",
+        )
+    for each in refusals:
+        raise RefusedError(f"{each.subject}: {each.message}", f"gitmesh explain {each.code}")
 
 
 def _plan_restore(

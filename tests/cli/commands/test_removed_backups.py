@@ -148,3 +148,13 @@ def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:
     assert refusals(world) == {Code.PURGE_REFUSED}
     (world.mesh / "assignments/athens/gitea.yaml").unlink()
     assert Code.PURGE_REFUSED in refusals(world)
+
+
+@pytest.mark.real
+def test_restore_names_the_purge_request_that_blocks_it(removed: World) -> None:
+    (orphan,) = open_mesh(removed.mesh).record.orphans
+    change(removed, "purge", orphan)
+    refused = gitmesh(removed, "restore", "notes", "-y", "--wait=0")
+    assert refused.exit_code == 3 and f"gitmesh purge {orphan} --done" in refused.output
+    change(removed, "purge", orphan, "--done")
+    assert gitmesh(removed, "restore", "notes", "-y", "--wait=0").exit_code == 0
