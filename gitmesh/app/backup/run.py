@@ -31,7 +31,8 @@ def select_sets(name: str | None, known: Sequence[str]) -> list[str]:
     """Return the backup sets of the assignment or module `name`, or all. Raises `CommandError` for none."""
     if not known:
         raise CommandError(
-            "backups are not enabled, or no node has reported them yet", "gitmesh backup enable URL"
+            "there is nothing to back up: backups are off or not deployed yet, or no application has data",
+            "gitmesh backup enable URL",
         )
     return list(known) if name is None else select_ids(name, known, "backup", fix="gitmesh backup list")
 
