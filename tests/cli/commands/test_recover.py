@@ -95,7 +95,8 @@ def test_backups_follow_changes_and_contain_no_private_key(
     (password,) = unseal_passwords(sealed := password_repository(storage), key, [])
     own = value_in_use(notes.root("delphi"), notes.files("refs/gitmesh/node/delphi"), f"{APP}.mesh-backup-1")
     repositories = [sealed, open_with(storage, password), repository_of(storage, "notes_athens", 1, own)]
-    assert {each.name for each in repositories} == {each.name for each in Path(storage.url).iterdir()}
+    stored = {each.name for each in Path(storage.url).iterdir() if any(map(Path.is_file, each.rglob("*")))}
+    assert {each.name for each in repositories} == stored
     content = [git_object_bytes(tmp_path / "clone"), password.reveal()]
     for each in repositories:
         content += (each.dump(file.name, "/") for file in Path(storage.url, each.name).glob("snapshots/*"))
@@ -112,7 +113,7 @@ def test_backups_follow_changes_and_contain_no_private_key(
 
 @pytest.mark.parametrize("file", ["password.json", MANIFEST])
 def test_outage_does_not_skip_a_backup(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def run(_: Repository, *arguments: str, limit: float) -> bytes:
+    def run(_: Repository, *arguments: str, **options) -> bytes:
         if file in arguments:
             raise BackupError("no connection", BackupCause.UNREACHABLE)
         return b'[{"id": "12345678", "short_id": "12345678", "tags": ["point", "time=1", "files="]}]'
