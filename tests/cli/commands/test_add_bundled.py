@@ -348,6 +348,7 @@ def test_update_of_a_module_that_the_mesh_lacks_suggests_add(world):
 
 
 def test_update_shows_the_whole_diff_and_replaces_a_digest_of_the_same_tag(world):
+    git(world.mesh, "rm", "-rq", "modules/gitea")  # its later scripts would make it resemble this release
     for path, blob in release_files("0.2.0").items():
         world.write(path, blob.decode())
     prepare(world)
