@@ -38,7 +38,7 @@ def unanswered_since(
 ) -> int:
     """Return the time of the first deployment that the node should have reported."""
     since = current.issued
-    if history is None or report.paused or report.issued > since or report.deploy_seq >= current.seq - 1:
+    if history is None or report.paused or report.issued >= since or report.deploy_seq >= current.seq - 1:
         return since
     with suppress(RepoError, VerificationError):  # the status is still useful without the history
         for past in history(current, report):
