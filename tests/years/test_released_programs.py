@@ -12,7 +12,7 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
-from gitmesh.catalogue.bundled import release_files
+from gitmesh.catalogue.bundled import readable_by, release_files
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3
 from gitmesh.trust import canonical
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
@@ -124,7 +124,8 @@ def test_oldest_release_that_gets_the_current_modules_accepts_them(tmp_path_fact
     program = ReleasedProgram.extract(V0_3, tmp_path_factory.mktemp("program"))
     world = World.begin(tmp_path_factory.mktemp("world"), int(time.time()))
     world.edit("mesh.yaml", ["gitmesh"], V0_3)
-    for path, blob in release_files().items():
+    settings = {"mesh.yaml": (world.mesh / "mesh.yaml").read_bytes()}
+    for path, blob in readable_by(settings, release_files()).items():
         world.write(path, re.sub(r"(?m)^( +image: [^@\s]+)(?=\s)", rf"\1@sha256:{'a' * 64}", blob.decode()))
     world.commit_push()
     checked = program.run("check", "--repo", world.mesh, "--format=json")
