@@ -160,7 +160,8 @@ def _read_tar(output: IO[bytes], location: str, path: str) -> Contents:
     """Yield the contents of restic's archive of the folder at `location`, which is named `path`."""
     with tarfile.open(fileobj=output, mode="r|", encoding="utf-8") as archive:
         while member := archive.next():
-            archive.members.clear()  # type: ignore[attr-defined]  # it would grow with every file
+            # tarfile would otherwise keep every member in memory.
+            archive.members.clear()  # type: ignore[attr-defined]  # missing from the type stubs
             yield SavedItem(
                 path + member.name.lstrip("/").removeprefix(location.lstrip("/")),
                 ItemKind.FOLDER if member.isdir() else ItemKind.LINK if member.issym() else ItemKind.FILE,
