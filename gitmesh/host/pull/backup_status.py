@@ -107,7 +107,7 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
         ):
             why = f": {failure.message}"
         elif isinstance(job, RemovedBackup):
-            verb = "purge" if task is BackupTask.PRUNE else "list"
+            verb = {BackupTask.PRUNE: "purge", BackupTask.VERIFY: "verify"}.get(task, "list")
             yield Condition(subject, reason, f"cannot {verb} the backups of {job.name}: {failure.message}")
         else:
             yield Condition(subject, reason, f"{phrase}: {failure.message}")

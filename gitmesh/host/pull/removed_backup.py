@@ -1,4 +1,4 @@
-"""List and delete the backups of removed applications.
+"""List, verify and delete the backups of removed applications.
 
 This runs on the vault's node and reads the passwords from its store, so no other node receives them (C3).
 """
@@ -13,7 +13,8 @@ from gitmesh.core.model.backup import DAY, Point, RemovedState
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.points import list_points, repository_of
 from gitmesh.host.backup.restic import BackupError, Repository
-from gitmesh.host.backup.state import BackupTask
+from gitmesh.host.backup.state import VERIFY_SECONDS, BackupTask
+from gitmesh.host.backup.verify import check_subset
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUPS
 from gitmesh.host.pull.local_node import LocalNode
@@ -48,7 +49,12 @@ class RemovedBackup(BackupJob):
         if failure := self.state.failures.get(task):
             return {task: failure.retry}
         # The former node adds points until it learns of the removal.
-        return {task: self.state.last_run + DAY if self.state.opened else 0}
+        times = {task: self.state.last_run + DAY if self.state.opened else 0}
+        if self.state.opened and self.state.status.points:
+            failure = self.state.failures.get(BackupTask.VERIFY)
+            weekly = self.state.status.verified + VERIFY_SECONDS
+            times[BackupTask.VERIFY] = failure.retry if failure else weekly
+        return times
 
     def perform(self, task: BackupTask, now: int, *, manual: bool) -> None:
         if self._is_purging:
@@ -59,6 +65,8 @@ class RemovedBackup(BackupJob):
         for generation in sorted(self._kept.passwords):
             points += list_points(self.repository(generation), generation)
         self.state.status = replace(self.state.status, points=tuple(points))
+        if task is BackupTask.VERIFY:
+            self._verify(now)
 
     def repository(self, generation: int) -> Repository:
         if generation not in self._kept.passwords:
@@ -71,6 +79,14 @@ class RemovedBackup(BackupJob):
             return kept_passwords(self.root.path, self.bundle.files, self.name)
         except (UnknownSecretError, SopsReadError, SopsEncryptError) as error:
             raise BackupError(str(error)) from None
+
+    def _verify(self, now: int) -> None:
+        """Read the next part of the data. Nothing is restored, because the points no longer change."""
+        state, budget = self.state, self.spec.settings.verify_bytes
+        generations = sorted({each.generation for each in state.status.points})
+        repositories = [self.repository(each) for each in generations]
+        state.verify_cursor = check_subset(repositories, budget, state.verify_cursor)
+        state.status = replace(state.status, verified=now, read_only=True)
 
     def _delete(self) -> None:
         """Empty the repositories, which restic cannot remove. Append-only storage is left as it is."""

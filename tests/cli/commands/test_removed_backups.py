@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.refusal import Code
+from gitmesh.host.backup.state import VERIFY_SECONDS
 from gitmesh.vault.local_reveal import UnknownSecretError, value_in_use
 from tests.cli.commands.test_backup import APP, DATA, URL, backup, declared, deploy, gitmesh, notes  # noqa: F401 - a fixture
 from tests.cli.commands.test_restore_point import note
@@ -158,3 +160,12 @@ def test_restore_names_the_purge_request_that_blocks_it(removed: World) -> None:
     assert refused.exit_code == 3 and f"gitmesh purge {orphan} --done" in refused.output
     change(removed, "purge", orphan, "--done")
     assert gitmesh(removed, "restore", "notes", "-y", "--wait=0").exit_code == 0
+
+
+@pytest.mark.real
+def test_damage_after_the_removal_is_reported(removed: World, tmp_path: Path) -> None:
+    assert not removed.pull("delphi").conditions
+    pack = next(tmp_path.glob("storage/notes*/data/*/*"))
+    pack.write_bytes(bytes(pack.stat().st_size))
+    (condition,) = removed.pull("delphi", removed.pass_time(VERIFY_SECONDS + 3600)).conditions
+    assert condition.reason == Reason.BACKUP_UNVERIFIED and IDENTITY in condition.message
