@@ -72,9 +72,11 @@ def next_step(
         return AwaitPeers()
     following = _ORDER[_ORDER.index(own.phase) + 1]
     nodes, needed = _prerequisite(transfer, node, following)
+    awaited = {name for name in nodes - {node} if not has_reached(current.get(name), needed)}
+    if following is Phase.OFFERED and own.relayed:
+        nodes = awaited = _lagging_providers(transfer, own.relayed, current)
     working = (name for name in nodes & current.keys() if current[name].phase not in OUTCOMES)
     silent = {name for name in working if now - current[name].alive > SILENT_SECONDS}
-    awaited = {name for name in nodes - {node} if not has_reached(current.get(name), needed)}
     if needed is Phase.READY:
         awaited |= silent  # do not stop the application for a node that was ready long ago
     if not awaited:
@@ -123,6 +125,18 @@ def _give_up(
             if peers[name].phase in OUTCOMES:
                 return Enter(Phase.ABORTED, peers[name].error or f"{name} has ended the transfer")
     return None
+
+
+def _lagging_providers(
+    transfer: Transfer, offered: Mapping[str, int], peers: Mapping[str, TransferProgress]
+) -> set[str]:
+    """Return the nodes that have not confirmed what the leader of a restore has `offered` them."""
+    lagging = set()
+    for part in transfer.parts:
+        stored = peers.get(part.target.node, TransferProgress()).relayed or {}
+        if part.name in offered and stored.get(part.name) != offered[part.name]:
+            lagging.add(part.target.node)
+    return lagging
 
 
 def _prerequisite(transfer: Transfer, node: str, phase: Phase) -> tuple[set[str], Phase]:

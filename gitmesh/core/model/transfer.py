@@ -122,10 +122,7 @@ class TransferPhase(StrEnum):
 
 
 class Offer(Struct, frozen=True):
-    """How to fetch a node's exports: the rsync `port`, sealed `passwords` by node, and `sizes` by part.
-
-    While it is still downloading its exports, the leader of a restore reports only their sizes.
-    """
+    """How to fetch a node's exports: the rsync `port`, sealed `passwords` by node, and `sizes` by part."""
 
     port: int
     passwords: Mapping[str, str]
@@ -145,6 +142,8 @@ class TransferProgress(Struct, frozen=True, kw_only=True):
     error: str = ""
     offer: Offer | None = None
     kept: Mapping[str, str] = field(default_factory=dict)
+    relayed: Mapping[str, int] | None = None
+    """By part, the batches that a restore's leader has offered or a provider has stored (format 0.4.0)."""
 
 
 def restore_id(identity: str, request: int) -> str:

@@ -17,6 +17,8 @@ from gitmesh.host.backup.restic import Repository, restic_version
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.journal import load_state, save_state
 
+RESULT = "result"
+"""The name of the downloaded file or folder in a work folder."""
 _RESUMING_VERSION = (0, 17)
 _BATCHES = 8
 """An interruption loses one batch, but every batch costs a start of restic."""
@@ -37,12 +39,20 @@ def download(
     whenever they increase. Raises `BackupError` and `OSError`.
     """
     fsops.make_directory(work, 0o700)
-    result, done = work / "result", 0
     with fsops.RootDir(work) as folder:
         batches = load_state(folder, "plan.json", tuple[RestoreBatch, ...])
         if batches is None:
             batches = _plan(repository, sources, size)
             save_state(folder, "plan.json", batches)
+    return download_batches(repository, batches, work, progress)
+
+
+def download_batches(
+    repository: Repository, batches: Sequence[RestoreBatch], work: Path, progress: Callable[[int], None]
+) -> Path:
+    """Like `download`, for batches that stay the same in each call with the existing folder `work`."""
+    result, done = work / RESULT, 0
+    with fsops.RootDir(work) as folder:
         for number, batch in enumerate(batches):
             receipt, target = f"{number}.size", work / str(number)
             if not folder.exists(receipt):

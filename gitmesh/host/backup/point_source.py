@@ -13,8 +13,8 @@ from msgspec import Struct
 from gitmesh import fsops
 from gitmesh.core.model.backup import Manifest
 from gitmesh.core.model.transfer import Storage
-from gitmesh.host.backup.batches import Extent, measure
-from gitmesh.host.backup.download import download, merge
+from gitmesh.host.backup.batches import Extent, RestoreBatch, divide, list_entries, measure
+from gitmesh.host.backup.download import download, download_batches, merge
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
@@ -34,6 +34,8 @@ from gitmesh.host.fill.redact import without_secrets
 from gitmesh.host.node.disks import has_free_space, mount_of
 
 _UNPACKED = ".gitmesh.staging-point"
+BUCKET_BATCH_BYTES = 1 << 30
+"""How much of a bucket waits on this node for its provider. Each batch costs both nodes a report."""
 
 
 class PointSource(Struct, frozen=True):
@@ -68,18 +70,40 @@ class PointSource(Struct, frozen=True):
             folder.remove_tree(_UNPACKED)
         return into
 
-    def _download(self, into: Path) -> None:
+    def bucket_batches(self) -> tuple[RestoreBatch, ...]:
+        """Return the batches of a bucket that is saved in segments, and none for any other part."""
+        root, file = self.context.root, f"{self._parts_folder}/{self.context.part.name}/batches.json"
+        batches = load_state(root, file, tuple[RestoreBatch, ...])
+        if batches is None:
+            with self._opened() as (repository, manifest):
+                bucket = manifest.buckets.get(self._saved_name(manifest))
+                if bucket is None or not bucket.snapshot:
+                    return ()
+                entries = list_entries(repository, bucket.snapshot, bucket.path)
+                batches = tuple(divide(entries, bucket.snapshot, bucket.path, BUCKET_BATCH_BYTES))
+            save_state(root, file, batches)
+        return batches
+
+    def export_batch(self, index: int, work: Path) -> None:
+        """Download one of `bucket_batches` to the folder `RESULT` in `work`."""
+        batches = self.bucket_batches()
+        before = sum(each.size for each in batches[:index])
+        fsops.make_directory(work, 0o700)
+        with self._opened() as (repository, _), watch_restore(work, disk_alone=True):
+            download_batches(repository, [batches[index]], work, lambda done: self._show(before + done))
+        run_to_end("sync", "--file-system", str(work))
+        self._show(before + batches[index].size)
+
+    def _show(self, written: int) -> None:
         name, size = self.context.part.name, self.extent().size
+        done, total = min(written, size) // 10**6, size // 10**6
+        self.context.doing(f"downloaded {done:,} of {total:,} MB of {name}, {total - done:,} MB remaining")
 
-        def show(written: int) -> None:
-            done, total = min(written, size) // 10**6, size // 10**6
-            self.context.doing(
-                f"downloaded {done:,} of {total:,} MB of {name}, {total - done:,} MB remaining"
-            )
-
+    def _download(self, into: Path) -> None:
+        size = self.extent().size
         with self._opened() as (repository, manifest), watch_restore(into, disk_alone=True):
             restored = download(
-                repository, self._sources(manifest), into / _UNPACKED, size=size, progress=show
+                repository, self._sources(manifest), into / _UNPACKED, size=size, progress=self._show
             )
         if restored.is_dir():
             owner = restored.stat()

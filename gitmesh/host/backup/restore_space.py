@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from gitmesh.core.model.transfer import Offer, Part, Storage, Transfer, TransferProgress
+from gitmesh.core.model.transfer import Part, Storage, Transfer, TransferProgress
 from gitmesh.host.backup.batches import Extent
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.data.drivers.base import NoSpaceError, PointTarget
@@ -31,7 +31,7 @@ class SpaceNeed(Struct, frozen=True):
 def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
     """Check the space once per attempt, before the first download. Afterwards, the disks are watched.
 
-    Only the leader can read the point, so it records the sizes of the providers' parts for its report.
+    Only the leader can read the point, so a provider takes the sizes from its offer.
     """
     receipt = f"{TRANSFERS}/{executor.transfer.id}/parts/space.checked"
     if executor.root.exists(receipt):
@@ -44,10 +44,10 @@ def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
             extents[part] = Extent(leader.offer.sizes[part.name], 0)
         elif isinstance(source := executor.source(executor.context(part)), PointSource):
             extents[part] = source.extent()
+            if part.target.kind is Storage.BUCKET and part in executor.outgoing:
+                sizes = [batch.size for batch in source.bucket_batches()]
+                extents[part] = Extent(max(sizes, default=extents[part].size), 1)
     check_space(executor.transfer, _space_needs(executor, extents))
-    if executor.outgoing and not executor.journal.exports:
-        sizes = {part.name: extents[part].size for part in executor.outgoing}
-        executor.record(offer=Offer(port=0, passwords={}, sizes=sizes))
     executor.root.write(receipt, b"")
 
 

@@ -79,8 +79,6 @@ class Executor(Struct, kw_only=True):
             case Phase.OFFERED | Phase.RELEASED:
                 for part, final in _round(self.outgoing, is_bulk=step.phase is Phase.OFFERED):
                     self._offer(part, final=final)
-                if step.phase is Phase.OFFERED:
-                    self.record(offer=None)  # so far it had only a restore's sizes
             case Phase.READY | Phase.STAGED:
                 for part, final in _round(self.incoming, is_bulk=step.phase is Phase.READY):
                     self._receive(part, remote, final=final)
@@ -95,6 +93,9 @@ class Executor(Struct, kw_only=True):
     def record(self, **progress: Any) -> None:
         """Journal changed fields of the node's progress."""
         self._save(progress=replace(self.journal.progress, **progress))
+
+    def record_export(self, part: Part, folder: Path, size: int) -> None:
+        self._save(exports={**self.journal.exports, part.name: (str(folder.absolute()), size)})
 
     def settle(self) -> None:
         """Clean up after an outcome. Unless the transfer is done, the application resumes."""
@@ -123,9 +124,18 @@ class Executor(Struct, kw_only=True):
     def changes_folder(self, part: Part) -> Path:
         return self._folder(part, "changes")
 
+    def export_folder(self, part: Part) -> Path:
+        return self._folder(part, "export")
+
+    def _is_relayed(self, part: Part) -> bool:
+        """Return whether the part has already reached its inbox in batches."""
+        return bool((self.journal.progress.relayed or {}).get(part.name))
+
     def _offer(self, part: Part, *, final: bool) -> None:
         """Export a part for another node."""
-        source, spool = self.source(self.context(part)), self._folder(part, "export")
+        if self._is_relayed(part):
+            return
+        source, spool = self.source(self.context(part)), self.export_folder(part)
         if source is None:
             raise TransferError(f"{part.name} cannot be transferred to another node")
         size = self.journal.exports[part.name][1] if part.name in self.journal.exports else source.observe()
@@ -134,7 +144,7 @@ class Executor(Struct, kw_only=True):
         rsync.track_changes(folder, self.changes_folder(part), final=final)
         if folder == spool:
             rsync.run_to_end("sync", "--file-system", str(spool))
-        self._save(exports={**self.journal.exports, part.name: (str(folder.absolute()), size)})
+        self.record_export(part, folder, size)
 
     def _receive(self, part: Part, remote: RemoteExports, *, final: bool) -> None:
         """Bring a part into its target's inbox, and stage it."""
@@ -143,6 +153,10 @@ class Executor(Struct, kw_only=True):
         if loaded.exists():  # a later part is resuming its download
             return
         source, target = self.source(context) if is_local else None, self.target(context)
+        if self._is_relayed(part):
+            target.observe(0)
+            target.stage(final=final)
+            return
         origin, size = (None, 0) if is_local else remote[part.name]
         if not (final and part.source.is_live):
             size = source.observe() if source else size

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.handover import FINAL, OUTCOMES, has_reached
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.dependencies import Dependency
-from gitmesh.core.model.transfer import Transfer, TransferPhase, TransferProgress
+from gitmesh.core.model.transfer import Storage, Transfer, TransferPhase, TransferProgress
 from gitmesh.host.data.journal import VOLATILE, TransferJournal, load_journals
 from gitmesh.host.node.outbox import mailbox_ref
 from gitmesh.host.providers.peer_reports import read_report
@@ -75,13 +75,15 @@ def transfer_findings(node: LocalNode) -> Iterator[PullFinding]:
 
 def _describe(node: LocalNode, journal: TransferJournal) -> Condition:
     transfer, progress, id_ = journal.transfer, journal.progress, journal.transfer.assignment
+    is_restore = transfer.has_source(Storage.POINT)
+    verb, doing = ("restore", "restoring") if is_restore else ("transfer", "transferring")
     if progress.phase is TransferPhase.ABORTED:
         old = f"; {transfer.writer} continues with its previous data" * bool(transfer.writer)
         retry = f"to retry, run on {transfer.leader}: gitmesh pull --retry"
-        message = f"could not transfer its data: {progress.error}{old}; {retry}"
+        message = f"could not {verb} its data: {progress.error}{old}; {retry}"
         return Condition(id_, Reason.TRANSFER_FAILED, message, Severity.FAILED)
     is_stopped = has_reached(progress, TransferPhase.STOPPED) and progress.phase not in FINAL
-    state = "is stopped for its data transfer" if is_stopped else "is transferring its data"
+    state = f"is stopped for its data {verb}" if is_stopped else f"is {doing} its data"
     if progress.error:
         return Condition(id_, Reason.TRANSFER_FAILED, f"{state}, which is stuck: {progress.error}")
     activity = node.root.read_if_there(f"{VOLATILE}/{transfer.id}/activity") or b"preparing"

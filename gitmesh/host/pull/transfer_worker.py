@@ -22,10 +22,12 @@ from gitmesh.core.data.handover import FINAL, OUTCOMES, AwaitPeers, Enter, has_r
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, with_start_times
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.transfer import Offer, Storage, TransferProgress
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.host.backup import relay
 from gitmesh.host.backup.restore_space import check_restore
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.base import (
@@ -153,6 +155,12 @@ class _TransferWorker:
         is_early = self._own.phase in (Phase.PREPARING, Phase.OFFERED)
         return is_early and self._executor.transfer.has_source(Storage.POINT)
 
+    @property
+    def _is_relaying(self) -> bool:
+        """Return whether this node downloads parts for providers, whose release can confirm them."""
+        formats = self._bundle.verified.deploy.formats or FIRST_RELEASE
+        return self._is_downloading and bool(self._executor.outgoing) and can_read(formats, V0_4)
+
     def advance(self) -> float | None:
         """Run all possible steps. Return the seconds until the next try, or None if nothing is left."""
         with suppress(BusyError, FileNotFoundError), apply_lock(self._root.path / TRANSFERS / self._id):
@@ -206,8 +214,7 @@ class _TransferWorker:
             executor.settle()
             step = self._next_step()
             if isinstance(step, AwaitPeers):
-                if executor.node != executor.transfer.leader and executor.incoming:
-                    self._check_space()  # while the leader downloads this node's parts
+                self._store_batches()
                 self._serve()
                 return self._await(step)
             self._enter(step)
@@ -231,6 +238,9 @@ class _TransferWorker:
         remote = self._remote_exports() if copies else {}
         if copies or (phase is Phase.OFFERED and executor.outgoing):
             self._check_space()
+        if phase is Phase.OFFERED and self._is_relaying and relay.offer_next_batch(executor):
+            self._back_off = 0
+            return
         self._note("copying")
         self._shown_at = self._entered_at = time.monotonic()
         # Let a running pull finish before the stop, or it would delay the report of that stop.
@@ -245,8 +255,18 @@ class _TransferWorker:
     def _check_space(self) -> None:
         if self._is_downloading:
             check_restore(self._executor, self._peers.get(self._executor.transfer.leader))
-            if self._executor.outgoing:
-                self._publish()
+
+    def _store_batches(self) -> None:
+        """On a provider's node, accept what the leader of a restore has offered so far."""
+        executor = self._executor
+        leader = self._peers.get(executor.transfer.leader)
+        if leader is None or leader.attempt != self._own.attempt or leader.relayed is None:
+            return
+        if self._is_downloading and executor.incoming:
+            remote = self._remote_exports()
+            self._check_space()
+            relay.store_batches(executor, leader, remote)
+            self._back_off = 0
 
     def _read_peers(self) -> None:
         transfer = self._executor.transfer
@@ -290,7 +310,8 @@ class _TransferWorker:
         """Record what the node is waiting for, and return the polling interval."""
         if not step.nodes:
             return None
-        self._note(f"waiting for {', '.join(step.nodes)}")
+        if self._own.phase is not Phase.PREPARING or not any((self._own.relayed or {}).values()):
+            self._note(f"waiting for {', '.join(step.nodes)}")  # between batches, keep showing the bytes
         is_late = self._clock() - self._executor.journal.started > handover.SILENT_SECONDS
         joined = {name for name, each in self._peers.items() if each.attempt == self._own.attempt}
         absent = [each for each in step.nodes if each in step.silent or (is_late and each not in joined)]
@@ -347,7 +368,8 @@ class _TransferWorker:
     def _serve(self) -> None:
         """Keep the rsync daemon running while this node has exports. Each start has new passwords."""
         executor, name, nodes = self._executor, self._node.name, self._executor.transfer.nodes
-        if not executor.outgoing or self._own.phase in (Phase.PREPARING, *OUTCOMES):
+        has_exports = self._own.phase is not Phase.PREPARING or self._own.relayed is not None
+        if not executor.outgoing or not has_exports or self._own.phase in OUTCOMES:
             return
         if self._own.offer and rsync.daemon_pid(executor.daemon_home):
             return
@@ -395,6 +417,7 @@ class _TransferWorker:
 
     def _show_download(self, activity: str) -> None:
         """Report a download, which can take days, and interrupt it once the restore is cancelled."""
+        self._note(activity)
         if not self._is_progress_due():
             return
         running = self._executor

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from io import BytesIO
 
@@ -12,12 +13,17 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.restore_request import saved_data
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.adapters.s3_session import s3_session
+from gitmesh.host.backup import buckets, point_source
+from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.bucket_archive import list_objects
+from gitmesh.host.data.journal import TRANSFERS, VOLATILE
 from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.vault.local_reveal import value_in_use
 from tests.cli.commands.test_backup import APP, MODULE, backup, deploy, gitmesh, run_on
 from tests.cli.commands.test_restore_point import note, restore
+from tests.cli.commands.test_restore_space import disk_at, journal
 from tests.core.commit_sequence import MESH, deploy_first, resolve_next
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.seaweedfs import seaweedfs_in
@@ -68,16 +74,16 @@ def settle(world):
     deploy(world)
 
 
-def connect(world, module, server):
+def connect(world, module, server, node):
     """Put the server's socket into the module's directory."""
-    socket = world.root("athens") / f"var/lib/mesh/{module}/data/admin.sock"
+    socket = world.root(node) / f"var/lib/mesh/{module}/data/admin.sock"
     socket.unlink(missing_ok=True)
     socket.hardlink_to(server.folder / "admin.sock")
 
 
-def admin(world, module, server):
+def admin(world, module, server, node="athens"):
     files = world.files("refs/gitmesh/node/delphi")
-    secret = value_in_use(world.root("delphi"), files, f"{module}@athens.admin")
+    secret = value_in_use(world.root("delphi"), files, f"{module}@{node}.admin")
     return s3_session((ADDRESS, server.port), "gitmesh-admin", secret)
 
 
@@ -86,13 +92,15 @@ def contents(client):
 
 
 @pytest.fixture
-def site(tmp_path, monkeypatch):
+def site(request, tmp_path, monkeypatch):
     """A mesh with backups, and the servers of its providers `seaweedfs` and `spare`."""
+    node = getattr(request, "param", "athens")
     monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})
     world = World.begin(tmp_path / "world", int(time.time()))
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
-    world.edit("nodes/athens.yaml", ["address"], ADDRESS)
-    for path, text in FILES.items():
+    world.edit(f"nodes/{node}.yaml", ["address"], ADDRESS)
+    for name, text in FILES.items():
+        path = name.replace("athens", node)
         world.write(path, text)
         world.write(path.replace("seaweedfs", "spare"), text.replace("module: seaweedfs", "module: spare"))
     with (
@@ -102,12 +110,12 @@ def site(tmp_path, monkeypatch):
     ):
         servers = {"seaweedfs": first, "spare": second}
         for module, server in servers.items():
-            world.write(f"assignments/athens/{module}.yaml", f"place: {{s3: {server.port}}}\n")
+            world.write(f"assignments/{node}/{module}.yaml", f"place: {{s3: {server.port}}}\n")
         deploy(world)
         world.round()
         for module, server in servers.items():
-            connect(world, module, server)
-        world.write(ASSIGNMENT, USES + "pins: {objects: seaweedfs@athens}\n")
+            connect(world, module, server, node)
+        world.write(ASSIGNMENT, USES + f"pins: {{objects: seaweedfs@{node}}}\n")
         settle(world)
         backup(world, "enable", storage.url, "--wait=0")
         settle(world)
@@ -172,3 +180,38 @@ def test_bucket_is_restored_moved_and_purged(site):
     )
     plans = {each.id: (each.parts, each.fresh) for each in lost}
     assert plans[APP] == (("data", "objects"), ()) and plans["spare@athens"] == ((), ("data",))
+
+
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("site", ["athens", "sparta"], indirect=True)
+def test_restored_bucket_may_exceed_the_scratch_space(site, request, monkeypatch):
+    (world, server, _), provider = site, request.node.callspec.params["site"]
+    objects = {str(number): os.urandom(250_000) for number in range(12)}
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 1)
+    monkeypatch.setattr(point_source, "BUCKET_BATCH_BYTES", 1_000_000)
+    with admin(world, "seaweedfs", server, provider) as client:
+        for name, content in objects.items():
+            client.put_object(BUCKET, name, BytesIO(content), len(content))
+        point = run_on(world, "athens")["point"]["id"]
+        world.pull("athens")
+        for name in objects:
+            client.put_object(BUCKET, name, BytesIO(), 0)
+        restore(world, f"--at={point}")
+        world.deploy()
+
+        with disk_at(world.root("athens") / TRANSFERS), disk_at(world.root("sparta") / TRANSFERS):
+            for number in range(20):
+                world.pull("athens")
+                state = journal(world)
+                if state.settled:
+                    break
+                if number == 2:  # as after a reboot
+                    rsync.stop_daemon(world.root("athens") / VOLATILE / state.transfer.id / "rsync")
+                world.pull("sparta")
+            world.pull("sparta")
+
+        assert state.progress.phase is TransferPhase.DONE, state.progress
+        assert {name: client.get_object(BUCKET, name).read() for name in objects} == objects
+        assert not list(world.root(provider).glob("var/lib/mesh/seaweedfs/*.staging-*"))

@@ -167,8 +167,8 @@ def test_default_wait_lasts_while_there_is_progress(saved: World, monkeypatch: p
 def test_provider_refuses_before_its_part_is_downloaded(
     saved: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def download(*_: object) -> None:
-        raise NotYetError("downloading")
+    def download(*_: object, final: bool) -> None:
+        pytest.fail("the download began")
 
     fields = " ".join(f"${{rows:{each}}}" for each in ("host", "port", "database", "user", "password"))
     module = MODULE.replace("requires:", "requires:\n  rows: {module: postgres-database}")
@@ -179,7 +179,7 @@ def test_provider_refuses_before_its_part_is_downloaded(
     saved.edit("assignments/athens/notes.yaml", ["restore", "only"], ["rows"])
     deploy(saved)
     monkeypatch.setattr(PointSource, "extent", lambda _: Extent(3_000_000, 1))
-    monkeypatch.setattr(PointSource, "observe", download)
+    monkeypatch.setattr(PointSource, "export", download)
     with disk_at(saved.root("delphi") / "var/lib/gitmesh/transfers"):
         for node in ("athens", "delphi", "athens"):
             saved.pull(node)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.model.identity import dns_label
+from gitmesh.core.model.transfer import Storage
 from gitmesh.host.adapters.base import Backend, BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.adapters.s3 import SeaweedFS
 from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, TransferError
@@ -24,6 +25,7 @@ from gitmesh.host.data.drivers.bucket_archive import (
     make_empty_bucket,
     segments_of,
 )
+from gitmesh.host.data.drivers.directory import is_mount_point, staging_path
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.disks import has_free_space
@@ -78,6 +80,12 @@ class BucketTarget(Struct, frozen=True):
         return Path(self.context.root.shown(str(self.backend.location)))
 
     @property
+    def _staging(self) -> str:
+        location = str(self.backend.location).rstrip("/")
+        name = f"{self.context.transfer.id}-{self.context.part.name}"
+        return staging_path(location, name, is_inside=is_mount_point(self.context.root, location))
+
+    @property
     def _dump(self) -> Path:
         archive = self.inbox() / DUMP
         return archive if archive.exists() else self.inbox()
@@ -95,11 +103,15 @@ class BucketTarget(Struct, frozen=True):
 
     def space_needed(self, size: int, files: int) -> dict[Path, int]:
         kept, archive = self._live_bytes(), size // files if files else 0
-        incoming = archive if self._shares_disk else size
-        return {self.context.scratch: size, self._data_folder: kept + incoming + _RESERVE_BYTES}
+        return {self._data_folder: kept + size + archive + _RESERVE_BYTES}
 
     def inbox(self) -> Path:
-        fsops.make_directory(folder := self.context.scratch / "inbox", 0o700)
+        root, folder = self.context.root, self.context.scratch / "inbox"
+        # A point's segments wait in the space that their objects will take. 0.3.0 may have filled `folder`.
+        if self.context.part.source.kind is Storage.POINT and not folder.exists():
+            root.make_directory(self._staging, 0o700)
+            return Path(root.shown(self._staging))
+        fsops.make_directory(folder, 0o700)
         return folder
 
     def stage(self, *, final: bool) -> None:
@@ -132,7 +144,7 @@ class BucketTarget(Struct, frozen=True):
         return state.kept
 
     def discard(self) -> None:
-        """Do nothing: the archive is deleted with the scratch folder."""
+        self.context.root.remove_tree(self._staging)
 
     def _live_bytes(self) -> int:
         bucket = dns_label(self._identity)

@@ -93,7 +93,7 @@ class DirectoryTarget(Struct, frozen=True):
         return self.context.part.target.location.rstrip("/")
 
     def _staging(self, *, is_inside: bool) -> str:
-        return f"{self._location}{'/.gitmesh' * is_inside}.staging-{self.context.transfer.id}"
+        return staging_path(self._location, self.context.transfer.id, is_inside=is_inside)
 
     def observe(self, size: int) -> None:
         self._check_replaceable()
@@ -112,7 +112,7 @@ class DirectoryTarget(Struct, frozen=True):
 
     def inbox(self) -> Path:
         root = self.context.root
-        staging = self._staging(is_inside=_is_mount_point(root, self._location))
+        staging = self._staging(is_inside=is_mount_point(root, self._location))
         if not root.exists(staging):
             root.make_directory(staging, 0o700)
         return Path(root.shown(staging))
@@ -121,7 +121,7 @@ class DirectoryTarget(Struct, frozen=True):
         root = self.context.root
         if final:
             self._check_replaceable()
-            (marker, subs), is_inside = self._declared(), _is_mount_point(root, self._location)
+            (marker, subs), is_inside = self._declared(), is_mount_point(root, self._location)
             staging = self._staging(is_inside=is_inside)
             copied = marker_in(root, staging)
             # A later arrival marks every other copy as outdated.
@@ -188,11 +188,16 @@ class DirectoryTarget(Struct, frozen=True):
         if is_local and entries and Path(shown).samefile(root.shown(source.location)):
             raise TransferError(f"{shown} is the same directory as {source.location}; revert the commit")
         for name in (*entries, *subs):
-            if _is_mount_point(root, f"{location}/{name}"):
+            if is_mount_point(root, f"{location}/{name}"):
                 raise TransferError(f"{shown} cannot be replaced while {name} is mounted in it; unmount it")
 
 
-def _is_mount_point(root: RootDir, location: str) -> bool:
+def staging_path(location: str, name: str, *, is_inside: bool) -> str:
+    """Return the folder `name` for incoming data: beside a directory, or inside a mount point."""
+    return f"{location}{'/.gitmesh' * is_inside}.staging-{name}"
+
+
+def is_mount_point(root: RootDir, location: str) -> bool:
     found, path = root.stat(location), Path(root.shown(location))
     return found is not None and stat.S_ISDIR(found.st_mode) and rename_range(path) == str(path.resolve())
 

@@ -87,6 +87,15 @@ def copy_folder(origin: RsyncOrigin, into: Path, on_bytes: Callable[[int], None]
             raise TransferError(error)
 
 
+def add_files(origin: RsyncOrigin, into: Path) -> None:
+    """Copy the origin's files to `into`, which keeps its other files. Raises `TransferError`."""
+    # After a power failure, an earlier copy may have the right size and time without its content.
+    arguments = ("--ignore-times", f"{origin.data}/", f"{into}/")
+    code, error = _run_client(arguments, origin.password, lambda _: None)
+    if code:
+        raise TransferError(error)
+
+
 def fetch_changes(origin: RsyncOrigin, into: Path) -> RsyncOrigin:
     """Download a remote origin's list of changes, and return the origin with the local list."""
     code, error = _run_client((origin.changes, str(into)), origin.password, lambda _: None)

@@ -1,0 +1,68 @@
+"""Pass the parts of a restore point to providers on other nodes, which cannot read the backups themselves.
+
+The leader downloads nothing until each provider has checked its space. A bucket then travels in batches, and
+the leader deletes each one after the provider has stored it. Both nodes count the batches in `relayed`.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.transfer import Part, TransferProgress
+from gitmesh.fsops import RootDir, make_directory
+from gitmesh.host.backup.download import RESULT
+from gitmesh.host.backup.point_source import PointSource
+from gitmesh.host.data.drivers import rsync
+from gitmesh.host.data.drivers.base import NoSpaceError
+from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
+from gitmesh.host.data.executor import Executor, RemoteExports
+
+
+def offer_next_batch(executor: Executor) -> bool:
+    """Announce the sizes or download one batch. Return False if the providers have stored every batch.
+
+    Call this only when the providers' counts match the leader's.
+    """
+    offered = executor.journal.progress.relayed
+    if offered is None:
+        for part in executor.outgoing:
+            make_directory(executor.export_folder(part), 0o700)
+            executor.record_export(part, executor.export_folder(part), _source(executor, part).observe())
+        executor.record(relayed={part.name: 0 for part in executor.outgoing})
+        return True
+
+    for part in executor.outgoing:
+        source, folder, count = _source(executor, part), executor.export_folder(part), offered[part.name]
+        with RootDir(folder) as exports:
+            exports.remove_tree(str(count))
+        if count < len(source.bucket_batches()):
+            source.export_batch(count, folder / str(count + 1))
+            executor.record(relayed={**offered, part.name: count + 1})
+            return True
+    return False
+
+
+def store_batches(executor: Executor, leader: TransferProgress, remote: RemoteExports) -> None:
+    """Copy the batches that `leader` offers to this node, and confirm them. Check the space first."""
+    assert leader.relayed is not None
+    stored = dict(executor.journal.progress.relayed or {})
+    for part in executor.incoming:
+        count = leader.relayed[part.name]
+        if count <= stored.setdefault(part.name, 0):
+            continue
+        origin, _ = remote[part.name]
+        inbox = executor.target(executor.context(part)).inbox().absolute()
+        try:
+            with watch_restore(inbox, disk_alone=True):
+                rsync.add_files(replace(origin, data=f"{origin.data}/{count}/{RESULT}"), inbox)
+        except StoppedError as error:
+            raise NoSpaceError(str(error)) from None
+        rsync.run_to_end("sync", "--file-system", str(inbox))
+        stored[part.name] = count
+    executor.record(relayed=stored)
+
+
+def _source(executor: Executor, part: Part) -> PointSource:
+    source = executor.source(executor.context(part))
+    assert isinstance(source, PointSource)
+    return source
