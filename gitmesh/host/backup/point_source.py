@@ -84,6 +84,10 @@ class PointSource(Struct, frozen=True):
             save_state(root, file, batches)
         return batches
 
+    def largest_download(self) -> int:
+        """Return the size of the largest of `bucket_batches`, or else of the whole part."""
+        return max((each.size for each in self.bucket_batches()), default=self.extent().size)
+
     def export_batch(self, index: int, work: Path) -> None:
         """Download one of `bucket_batches` to the folder `RESULT` in `work`."""
         batches = self.bucket_batches()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.transfer import Part, TransferProgress
+from gitmesh.core.model.transfer import Part, Storage, TransferProgress
 from gitmesh.fsops import RootDir, make_directory
 from gitmesh.host.backup.download import RESULT
 from gitmesh.host.backup.point_source import PointSource
@@ -27,7 +27,7 @@ def offer_next_batch(executor: Executor) -> bool:
     if offered is None:
         for part in executor.outgoing:
             make_directory(executor.export_folder(part), 0o700)
-            executor.record_export(part, executor.export_folder(part), _source(executor, part).observe())
+            executor.record_export(part, executor.export_folder(part), _size_at_provider(executor, part))
         executor.record(relayed={part.name: 0 for part in executor.outgoing})
         return True
 
@@ -60,6 +60,14 @@ def store_batches(executor: Executor, leader: TransferProgress, remote: RemoteEx
         rsync.run_to_end("sync", "--file-system", str(inbox))
         stored[part.name] = count
     executor.record(relayed=stored)
+
+
+def _size_at_provider(executor: Executor, part: Part) -> int:
+    source = _source(executor, part)
+    size = source.observe()
+    if part.target.kind is Storage.BUCKET:  # an archive is deleted only after its objects are uploaded
+        size += source.largest_download()
+    return size
 
 
 def _source(executor: Executor, part: Part) -> PointSource:

@@ -45,8 +45,7 @@ def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
         elif isinstance(source := executor.source(executor.context(part)), PointSource):
             extents[part] = source.extent()
             if part.target.kind is Storage.BUCKET and part in executor.outgoing:
-                sizes = [batch.size for batch in source.bucket_batches()]
-                extents[part] = Extent(max(sizes, default=extents[part].size), 1)
+                extents[part] = Extent(source.largest_download(), 1)
     check_space(executor.transfer, _space_needs(executor, extents))
     executor.root.write(receipt, b"")
 

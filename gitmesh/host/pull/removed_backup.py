@@ -50,10 +50,10 @@ class RemovedBackup(BackupJob):
             return {task: failure.retry}
         # The former node adds points until it learns of the removal.
         times = {task: self.state.last_run + DAY if self.state.opened else 0}
-        if self.state.opened and self.state.status.points:
-            failure = self.state.failures.get(BackupTask.VERIFY)
-            weekly = self.state.status.verified + VERIFY_SECONDS
-            times[BackupTask.VERIFY] = failure.retry if failure else weekly
+        if failure := self.state.failures.get(BackupTask.VERIFY):
+            times[BackupTask.VERIFY] = failure.retry
+        elif self.state.opened and self.state.status.points:
+            times[BackupTask.VERIFY] = self.state.status.verified + VERIFY_SECONDS
         return times
 
     def perform(self, task: BackupTask, now: int, *, manual: bool) -> None:

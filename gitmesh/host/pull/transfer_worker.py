@@ -159,7 +159,8 @@ class _TransferWorker:
     def _is_relaying(self) -> bool:
         """Return whether this node downloads parts for providers, whose release can confirm them."""
         formats = self._bundle.verified.deploy.formats or FIRST_RELEASE
-        return self._is_downloading and bool(self._executor.outgoing) and can_read(formats, V0_4)
+        is_supported = can_read(formats, V0_4) or self._own.relayed is not None
+        return self._is_downloading and bool(self._executor.outgoing) and is_supported
 
     def advance(self) -> float | None:
         """Run all possible steps. Return the seconds until the next try, or None if nothing is left."""

@@ -164,8 +164,13 @@ def test_restore_names_the_purge_request_that_blocks_it(removed: World) -> None:
 
 @pytest.mark.real
 def test_damage_after_the_removal_is_reported(removed: World, tmp_path: Path) -> None:
-    assert not removed.pull("delphi").conditions
+    def reasons_next_week() -> list[str]:
+        conditions = removed.pull("delphi", removed.pass_time(VERIFY_SECONDS + 3600)).conditions
+        return [each.reason for each in conditions if IDENTITY in each.message]
+
     pack = next(tmp_path.glob("storage/notes*/data/*/*"))
+    assert not removed.pull("delphi").conditions
     pack.write_bytes(bytes(pack.stat().st_size))
-    (condition,) = removed.pull("delphi", removed.pass_time(VERIFY_SECONDS + 3600)).conditions
-    assert condition.reason == Reason.BACKUP_UNVERIFIED and IDENTITY in condition.message
+    assert reasons_next_week() == [Reason.BACKUP_UNVERIFIED]
+    pack.parents[2].rename(tmp_path / "damaged")
+    assert reasons_next_week() == []

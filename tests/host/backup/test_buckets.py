@@ -218,6 +218,20 @@ def test_restore_checks_first_and_resumes_after_the_last_segment(site, monkeypat
     assert site.contents() == expected and not list(target.inbox().glob("*.zip"))
 
 
+def test_copy_of_the_previous_objects_resumes(site, monkeypatch):
+    monkeypatch.setattr("gitmesh.host.data.drivers.bucket.CHECKPOINT_BYTES", 2 * SIZE)
+    target, expected = site.received(site.back_up()), site.contents()
+    target.stage(final=True)
+
+    put_object = Minio.put_object
+    allowed = [put_object] * 5
+    monkeypatch.setattr(Minio, "put_object", lambda *args, **options: allowed.pop()(*args, **options))
+    with pytest.raises(IndexError):
+        target.promote()
+    allowed += [put_object] * (2 * len(NAMES) - 4)
+    assert site.contents(dns_label(target.promote())) == site.contents() == expected
+
+
 def test_placeholders_are_not_trusted_without_a_comparison(site, monkeypatch):
     site.back_up()
     run = Repository.run

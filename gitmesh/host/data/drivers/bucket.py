@@ -15,12 +15,19 @@ from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.transfer import Storage
 from gitmesh.host.adapters.base import Backend, BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.adapters.s3 import SeaweedFS
-from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, TransferError
+from gitmesh.host.data.drivers.base import (
+    DUMP,
+    NoSpaceError,
+    NotYetError,
+    PartContext,
+    RehearsalError,
+    TransferError,
+)
 from gitmesh.host.data.drivers.bucket_archive import (
     ArchiveWriter,
     bucket_size,
     check_archive,
-    copy_objects,
+    copy_object,
     load_archive,
     make_empty_bucket,
     segments_of,
@@ -32,6 +39,8 @@ from gitmesh.host.node.disks import has_free_space
 
 _RESERVE_BYTES = 256 << 20
 """The free space below which the bundled SeaweedFS module stops accepting writes."""
+CHECKPOINT_BYTES = 256 << 20
+"""How much of the previous objects is copied again after an interruption."""
 
 
 class BucketSource(Struct, frozen=True):
@@ -59,6 +68,10 @@ class _Promotion(Struct, frozen=True):
     kept: str | None = None
     loaded: int = 0
     """The number of archives whose objects are on the server's disk."""
+    copied: int = 0
+    """The number of previous objects whose copies are on the server's disk."""
+    sizes: tuple[int, ...] = ()
+    """The size of each archive, for progress messages."""
 
 
 class BucketTarget(Struct, frozen=True):
@@ -109,33 +122,41 @@ class BucketTarget(Struct, frozen=True):
         root, folder = self.context.root, self.context.scratch / "inbox"
         # A point's segments wait in the space that their objects will take. 0.3.0 may have filled `folder`.
         if self.context.part.source.kind is Storage.POINT and not folder.exists():
-            root.make_directory(self._staging, 0o700)
+            if not root.exists(self._staging):
+                with _admin_session(self.backend):  # the server runs only while its disk is mounted
+                    root.make_directory(self._staging, 0o700)
             return Path(root.shown(self._staging))
         fsops.make_directory(folder, 0o700)
         return folder
 
     def stage(self, *, final: bool) -> None:
-        check_archive(self._dump)
-        sizes = [file.stat().st_size for file, _ in segments_of(self._dump)]
+        dump = self._dump
+        try:
+            check_archive(dump)
+        except TransferError as error:
+            if self.context.part.source.is_live:
+                raise
+            raise RehearsalError(str(error)) from None  # only a new attempt downloads it again
+        sizes = [file.stat().st_size for file, _ in segments_of(dump)]
         # On a shared disk, each uploaded segment makes room for the next.
         self._check_space(max(sizes, default=0) if self._shares_disk else sum(sizes))
         run_to_end("sync", "--file-system", str(self.inbox()))
-        self.context.save(_Promotion())
+        self.context.save(_Promotion(sizes=tuple(sizes)))
 
     def promote(self) -> str | None:
         state, bucket = self.context.load(_Promotion), dns_label(self._identity)
         with _admin_session(self.backend) as client:
             if not state.started:
-                state = _Promotion(
-                    True, self._keep_previous(client) if client.bucket_exists(bucket) else None
-                )
+                kept = self._keep_previous(client, state) if client.bucket_exists(bucket) else None
+                state = replace(state, started=True, kept=kept)
                 self.context.save(state)
-            self.context.doing(f"uploading the objects of the bucket {bucket}")
             if not state.loaded:
+                self.context.doing(f"emptying the bucket {bucket}")
                 make_empty_bucket(client, bucket)
                 self._flush()
             for number, (file, names) in enumerate(segments_of(self._dump), start=1):
                 if number > state.loaded:
+                    self._show(f"uploading to {bucket}", sum(state.sizes[: number - 1]), sum(state.sizes))
                     load_archive(client, bucket, file, names)
                     self._flush()
                     self.context.save(replace(state, loaded=number))
@@ -158,13 +179,29 @@ class BucketTarget(Struct, frozen=True):
         if not has_free_space(folder, needed, 0):
             raise NoSpaceError(f"the bucket {bucket} needs {needed // 10**6:,} MB free in {folder}")
 
-    def _keep_previous(self, client: Minio) -> str:
+    def _keep_previous(self, client: Minio, state: _Promotion) -> str:
+        """Copy the live objects to a new bucket, continuing from the last checkpoint."""
         kept = f"{self._identity}_until_{self.context.started}"
-        self.context.doing(f"copying the previous objects to the bucket {dns_label(kept)}")
-        make_empty_bucket(client, dns_label(kept))
-        copy_objects(client, dns_label(self._identity), dns_label(kept))
+        source, target = dns_label(self._identity), dns_label(kept)
+        if not state.copied:
+            make_empty_bucket(client, target)
+        total = bucket_size(client, source)
+        done = flushed = 0
+        for number, each in enumerate(client.list_objects(source, recursive=True), start=1):
+            done += each.size or 0
+            if number <= state.copied:
+                continue
+            copy_object(client, each, target)
+            self._show(f"copying the previous objects to {target}", done, total)
+            if done - flushed >= CHECKPOINT_BYTES:
+                self._flush()
+                self.context.save(replace(state, copied=number))
+                flushed = done
         self._flush()
         return kept
+
+    def _show(self, activity: str, done: int, total: int) -> None:
+        self.context.doing(f"{activity}: {done // 10**6:,} MB done, {(total - done) // 10**6:,} MB remaining")
 
     def _flush(self) -> None:
         run_to_end("sync", "--file-system", str(self._data_folder))  # SeaweedFS does not flush uploads

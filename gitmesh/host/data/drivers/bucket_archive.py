@@ -126,14 +126,13 @@ def load_archive(client: Minio, bucket: str, file: Path, names: list[str] | None
                 _upload(client, bucket, entry, cast("BinaryIO", content))
 
 
-def copy_objects(client: Minio, source: str, target: str) -> None:
-    """Stream every object of the bucket `source` into the bucket `target`."""
-    for each in client.list_objects(source, recursive=True):
-        entry = ZipInfo(str(each.object_name))
-        with closing(client.get_object(source, entry.filename)) as response:
-            entry.comment = object_metadata(client, source, entry.filename, response.headers)
-            entry.file_size, response.decode_content = each.size or 0, False
-            _upload(client, target, entry, cast("BinaryIO", response))
+def copy_object(client: Minio, source: Object, bucket: str) -> None:
+    """Stream a listed object into another `bucket`."""
+    entry = ZipInfo(str(source.object_name))
+    with closing(client.get_object(source.bucket_name, entry.filename)) as response:
+        entry.comment = object_metadata(client, source.bucket_name, entry.filename, response.headers)
+        entry.file_size, response.decode_content = source.size or 0, False
+        _upload(client, bucket, entry, cast("BinaryIO", response))
 
 
 def make_empty_bucket(client: Minio, bucket: str) -> None:
