@@ -143,7 +143,7 @@ def test_wrong_account_password_appears_in_status_and_alerts(site: Site, gitea: 
     def use_password(password: str) -> dict[str, str]:
         supply_secret(site, "password", password)
         site.sh("git commit -qam 'Change the mail password' && git push -q")
-        synced = site.sh("gitmesh sync", check=False)
+        synced = site.sh("gitmesh sync --format json 2>/dev/null", check=False)  # without its progress
         assert password != PASSWORD or "check-settings" not in synced
         site.sh("systemctl start hellas.postfix.check-account.job.service", check=False)
         status = synced_status(site)
