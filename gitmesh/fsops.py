@@ -466,8 +466,10 @@ def _create_file(directory: int, staged: str, full_path: str) -> int:
 
 def _create_directory(parent: int, staged: str, full_path: str) -> int:
     fault("mkdir", full_path)
-    os.mkdir(staged, 0o700, dir_fd=parent)
-    return _open_at(parent, staged, os.O_RDONLY | os.O_DIRECTORY)
+    while True:
+        os.mkdir(staged, 0o700, dir_fd=parent)
+        with suppress(FileNotFoundError):  # until it is locked, another writer may clean it up
+            return _open_at(parent, staged, os.O_RDONLY | os.O_DIRECTORY)
 
 
 def _stage(directory: int, full_path: str, create: Callable[[int, str, str], int]) -> tuple[str, int]:

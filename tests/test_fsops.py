@@ -226,6 +226,19 @@ def test_row_39_full_disk_names_the_path_and_cleans_up(tmp_path: Path) -> None:
         assert number > 5 and root.read("d/f") == b"new"
 
 
+def test_new_directory_survives_another_writers_cleanup(tmp_path, monkeypatch):
+    def create_before_another_write(*arguments, **options):
+        monkeypatch.undo()
+        mkdir(*arguments, **options)
+        root.write("file", b"")
+
+    mkdir = os.mkdir
+    with RootDir(tmp_path) as root:
+        monkeypatch.setattr(os, "mkdir", create_before_another_write)
+        root.make_directory("folder")
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["file", "folder"]
+
+
 def test_cleanup_keeps_files_staged_by_another_writer(tmp_path: Path) -> None:
     with RootDir(tmp_path) as root:
 
