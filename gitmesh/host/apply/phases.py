@@ -1,14 +1,15 @@
 """Converge the node from any state to its filled declaration (E2).
 
-Each phase covers all assignments: fetch images, place directories, write files, stop changed or removed
-containers (consumers first), start containers (providers first), and remove unused files. A failed item does
-not block other items (G9). An assignment that lacks an image or awaits a manual data upgrade stays unchanged.
+Images, directories and files are prepared for all assignments. Each group of related assignments then stops
+its changed containers (consumers first) and starts them (providers first). Unused files are removed last.
+A failed item does not block other items (G9). An assignment that lacks an image or awaits a manual data
+upgrade stays unchanged.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import assert_never
@@ -34,6 +35,7 @@ from gitmesh.host.apply.placement import (
     prune,
     remove_obstacles,
 )
+from gitmesh.host.apply.restart_groups import PlannedChange, restart_groups
 from gitmesh.host.apply.start_rounds import start_in_rounds
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
@@ -147,10 +149,7 @@ def apply(
         run.fail_blocked_mounts(missing)
     for leaving in left:
         leaving.stop()
-    for run in reversed(runs):
-        run.stop()
-    _reload_units(runtime, runs)
-    start_in_rounds(runs)
+    _restart_in_groups(runtime, runs)
     for run in runs:
         run.prune()
     taken_over = {path for run in runs for path in run.paths}
@@ -167,6 +166,16 @@ def apply(
         root.write(APPLIED_SINCE_BOOT, b"")
     in_use = {directory.location for each in after.values() for directory in each.directories.values()}
     return (*(each.outcome(in_use) for each in left), *(each.outcome() for each in runs + on_hold))
+
+
+def _restart_in_groups(runtime: Runtime, runs: Sequence[_AssignmentRun]) -> None:
+    by_id = {run.id: run for run in runs}
+    for ids in restart_groups([run.plan() for run in runs]):
+        group = [by_id[each] for each in ids]
+        for run in reversed(group):
+            run.stop()
+        _reload_units(runtime, group)
+        start_in_rounds(group)
 
 
 def _stopped_assignments(
@@ -345,9 +354,14 @@ class _AssignmentRun:
                         self._placement.failed[shown] = f"is in {self._root.shown(location)}: {why_}"
                         self._placement.reasons[shown] = Reason.DATA_MISSING
 
-    def stop(self) -> None:
-        """Decide each container's action, then stop removed and changed containers, last started first."""
+    def plan(self) -> PlannedChange:
+        """Decide each container's action."""
         self._decisions = {name: self._decide(name) for name in self._container_order()}
+        removes = bool(self._observed.keys() - self._filled.containers.keys()) or self._placement.outdated
+        return PlannedChange(self._filled, self._decisions, removes)
+
+    def stop(self) -> None:
+        """Stop removed and changed containers, last started first."""
         left = sorted(self._observed.keys() - self._filled.containers.keys())
         changed = [name for name in reversed(self._container_order()) if self._must_stop(name)]
         for name in (*left, *changed):

@@ -10,8 +10,8 @@ from collections.abc import Collection, Sequence
 from typing import Protocol
 
 JOB_WAIT_SECONDS = 30
-"""The total idle time that a pull spends on jobs. Most finish in time for their containers to start in the
-same pull."""
+"""The idle time that a pull spends on the jobs of one group. Most finish in time for their containers to
+start in the same pull."""
 
 
 class Startable(Protocol):
