@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+from collections import Counter
 from collections.abc import Collection, Mapping
 
 from msgspec import Struct, field
@@ -22,6 +23,8 @@ from gitmesh.host.runtimes.download import download
 
 _PULLED_IMAGES_FILE = "var/lib/gitmesh/images.json"
 IMAGE_RETENTION_SECONDS = 14 * 86_400
+MAX_UNUSED_IMAGES = 5
+"""The limit for each repository, so that one application's releases do not evict another's rollback image."""
 
 
 class PulledImage(Struct, frozen=True):
@@ -29,6 +32,8 @@ class PulledImage(Struct, frozen=True):
 
     names: tuple[str, ...]
     needed: int
+    unused: bool = False
+    """Whether `needed` is final. It is updated only when units change, which may be weeks apart."""
 
 
 class PulledImages(Struct, frozen=True):
@@ -75,25 +80,35 @@ def image_environment(image: str) -> dict[str, str]:
 
 
 def remove_unused_images(root: RootDir, needed: Collection[str], now: int) -> None:
-    """Remove pulled images unused for the retention period, unless someone else tagged or runs them."""
+    """Remove expired and surplus images that gitmesh pulled, unless someone else tagged or runs them."""
     pulled = _load_pulled_images(root)
-    last = {name: replace(each, needed=now) if name in needed else each for name, each in pulled.items()}
-    for name, each in last.items():
-        if now - each.needed >= IMAGE_RETENTION_SECONDS:
-            for one in each.names:
-                run("podman", "rmi", one)
-            del pulled[name]
-    _save_pulled_images(root, {name: last[name] for name in pulled})
+    # Sort first: records from 0.3.0 lack `unused`, so all of them get the same time below.
+    newest_first = sorted(pulled, key=lambda name: (pulled[name].unused, -pulled[name].needed))
+    for name, image in pulled.items():
+        if name in needed or not image.unused:
+            pulled[name] = replace(image, needed=now, unused=name not in needed)
+
+    counts = Counter[str]()
+    for name in newest_first:
+        if name in needed:
+            continue
+        repository = _without_tag(name).partition("@")[0]
+        counts[repository] += 1
+        if counts[repository] > MAX_UNUSED_IMAGES or now - pulled[name].needed >= IMAGE_RETENTION_SECONDS:
+            _remove_image(pulled.pop(name))
+    _save_pulled_images(root, pulled)
 
 
 def remove_all_images(root: RootDir) -> None:
     """Remove all images that gitmesh pulled, unless someone else tagged or runs them."""
-    remove_unused_images(
-        root,
-        (),
-        max((each.needed for each in _load_pulled_images(root).values()), default=0)
-        + IMAGE_RETENTION_SECONDS,
-    )
+    for image in _load_pulled_images(root).values():
+        _remove_image(image)
+    _save_pulled_images(root, {})
+
+
+def _remove_image(image: PulledImage) -> None:
+    for name in image.names:
+        run("podman", "rmi", name)
 
 
 def _without_tag(image: str) -> str:
