@@ -180,6 +180,33 @@ def test_a_long_task_does_not_block_other_backups(house: LabMesh) -> None:
     assert not house.lab["athens"].shell("podman ps --all --quiet --filter=label=gitmesh.backup").strip()
 
 
+def test_disposable_container_reaches_the_data_of_a_stopped_service(house: LabMesh) -> None:
+    athens = house.lab["athens"]
+    script = "PGPASSWORD=$(cat /password) psql -At > /data/answer; exit 7"
+    house.sh("gitmesh stop notes --sync")
+    house.sh(f"echo 'SELECT 6 * 7' | gitmesh exec notes --new -- sh -c '{script}' && exit 1 || test $? = 7")
+    assert athens.shell(f"cat {DATA}/answer; stat -c %u {DATA}/answer").split() == ["42", "999"]
+    assert ".exec-" not in athens.shell("podman ps --all; find /run/gitmesh /var/lib/gitmesh", check=False)
+
+    athens.shell(f"mv {DATA} {DATA}.aside; mkdir -m 777 {DATA}")  # like a disk that is not mounted
+    athens.shell("! gitmesh exec notes --new -- sh -c ': > /data/answer' </dev/null")
+    athens.shell(f"rmdir {DATA} && mv {DATA}.aside {DATA}")
+    house.sh("gitmesh resume notes --sync", check=False)  # a backup may have noticed the empty directory
+    house.sh("gitmesh exec notes -- ls /data/answer")
+
+
+def test_restore_reaches_another_node_and_ends_disposable_containers(house: LabMesh) -> None:
+    athens, psql = house.lab["athens"], "podman exec hellas.postgres.postgres psql -At notes_athens -c"
+    athens.shell("systemd-run --unit=forgotten gitmesh exec notes --new -- sleep 3600")
+    house.until("the command runs", lambda: ".exec-" in athens.shell("podman ps"))
+    point = json.loads(house.sh("gitmesh backup run notes --format json 2>/dev/null"))["results"][0]["point"]
+    house.sh(f"""{psql} "INSERT INTO notes VALUES ('rejected')" """)
+    house.sh(f"gitmesh restore notes --at {point['id']} --only data --only rows --yes --wait 10")
+    rows = house.sh(f"{psql} 'TABLE notes'").split()
+    assert "note1" in rows and "rejected" not in rows
+    assert ".exec-" not in athens.shell("podman ps --all")
+
+
 def test_memory_does_not_grow_with_the_data(house: LabMesh, record_property: Callable[..., None]) -> None:
     athens, peaks = house.lab["athens"], []
     plain = f"RESTIC_PASSWORD=plain {RESTIC} --repo {URL}/plain"

@@ -19,7 +19,13 @@ from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.rotation import Phase
 from gitmesh.fsops import RootDir
 from gitmesh.host.runtimes.container_exec import NotRunningError
-from gitmesh.host.runtimes.operator_exec import CLIENTS, DatabaseLogin, run_database_client, run_in_container
+from gitmesh.host.runtimes.operator_exec import (
+    CLIENTS,
+    DatabaseLogin,
+    run_database_client,
+    run_in_container,
+    run_in_new_container,
+)
 from gitmesh.host.runtimes.units import MeshOwner
 
 
@@ -29,15 +35,43 @@ def exec_in_service(
     """Run `command` (default: a shell) in a service's container. Raises `CommandError`."""
     with access.node_errors("exec"):
         declaration, id_ = access.local_assignment(root, name)
-    names = list(declaration.assignments[id_].containers)
+    chosen = _select_container(id_, list(declaration.assignments[id_].containers), container)
+    with _running(declaration, id_, chosen) as unit:
+        return run_in_container(unit, command, user, terminal=terminal)
+
+
+def exec_in_copy(
+    root: Path, name: str, command: Sequence[str], *, container: str | None, user: str | None, terminal: bool
+) -> int:
+    """Like `exec_in_service`, in a disposable container of the version that was last applied."""
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.programs import ContainerError, has_systemd
+    from gitmesh.host.pull.last_applied import last_applied
+    from gitmesh.host.pull.local_node import LocalNode
+    from gitmesh.host.runtimes.disposable import disposable_container
+
+    with access.node_errors("exec"), RootDir(root) as files:
+        declaration, id_ = access.local_assignment(root, name)
+        filled = last_applied(LocalNode.read(read_installation(root), files, int(time.time()))).get(id_)
+        if filled is None or not has_systemd(root):
+            raise CommandError(f"{id_} has never been started on this node", f"gitmesh status {id_}")
+        chosen = _select_container(id_, list(filled.containers), container)
+        user = user or filled.containers[chosen].spec.user
+        try:
+            with disposable_container(files, declaration, filled, chosen) as arguments:
+                return run_in_new_container(arguments, command, user, terminal=terminal)
+        except ContainerError as error:
+            raise CommandError(str(error), f"gitmesh status {id_}") from None
+
+
+def _select_container(id_: str, names: Sequence[str], container: str | None) -> str:
     if not names:
         raise UsageError(f"{id_} has no long-running container", f"gitmesh show {id_}")
     chosen = container or (module_of(id_) if names[1:] else names[0])
     if chosen not in names:
         problem = f"no container `{container}`" if container else "several containers"
         raise UsageError(f"{id_} has {problem}\npass --container with one of: {', '.join(names)}")
-    with _running(declaration, id_, chosen) as unit:
-        return run_in_container(unit, command, user, terminal=terminal)
+    return chosen
 
 
 def locate_database_server(

@@ -40,6 +40,7 @@ class _StopsAtCommand(click.Command):
 @assignment_options
 @click.argument("command", nargs=-1, metavar="[-- COMMAND]")
 @click.option("--db", is_flag=True, help="Open the service's PostgreSQL, MariaDB or Redis client.")
+@click.option("--new", is_flag=True, help="Use a disposable container, also while the service is down.")
 @click.option("--user", "-u", metavar="USER", help="Run as this user or UID. Default: the container's user.")
 @click.option(
     "--interactive", "-i", is_flag=True, expose_value=False, help="Pass on standard input (the default)."
@@ -56,6 +57,7 @@ def exec_(
     credentials: Path | None,
     root: Path,
     db: bool,
+    new: bool,
     user: str | None,
 ) -> None:
     """Open a shell or database client, or run a command.
@@ -70,16 +72,20 @@ def exec_(
 
     Exits with the command's exit code, or 255 if SSH fails.
     """
-    from gitmesh.app.nodes.exec import exec_in_service, locate_database_server, open_database
+    from gitmesh.app.nodes.exec import exec_in_copy, exec_in_service, locate_database_server, open_database
 
-    if db and (container or user):
-        raise UsageError("--db cannot be combined with --container or --user")
+    if db and (container or user or new):
+        raise UsageError("--db cannot be combined with --container, --user or --new")
     target = (locate_database_server if db else Target.of)(name, on, root, repo, credentials)
     if target.route.host != HERE:
-        options = ("--db" * db, container and f"--container={container}", user and f"--user={user}")
+        options = (
+            "--db" * db,
+            "--new" * new,
+            container and f"--container={container}",
+            user and f"--user={user}",
+        )
         sys.exit(run_over_ssh(target.route, ["exec", *filter(None, options), "--", target.name, *command]))
     if db:
         sys.exit(open_database(root, target.name, command, terminal=is_interactive()))
-    sys.exit(
-        exec_in_service(root, target.name, command, container=container, user=user, terminal=is_interactive())
-    )
+    run = exec_in_copy if new else exec_in_service
+    sys.exit(run(root, target.name, command, container=container, user=user, terminal=is_interactive()))

@@ -1,7 +1,8 @@
-"""Run an operator's command, shell or database client in a running container."""
+"""Run an operator's command, shell or database client in a container."""
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import time
@@ -44,7 +45,15 @@ class DatabaseLogin(Struct, frozen=True):
 def run_in_container(container: str, command: Sequence[str], user: str | None, *, terminal: bool) -> int:
     """Run `command` (default: a shell) on this process's streams. Raises `NotRunningError`."""
     with enter_container(container):
-        return _podman_exec(container, command or _SHELL, user, terminal)
+        return _run_attached("exec", [container, *(command or _SHELL)], user, terminal)
+
+
+def run_in_new_container(
+    arguments: Sequence[str], command: Sequence[str], user: str | None, *, terminal: bool
+) -> int:
+    """Like `run_in_container`, in the container that `podman run` creates from `arguments`."""
+    program, *rest = command or _SHELL
+    return _run_attached("run", [f"--entrypoint={json.dumps([program])}", *arguments, *rest], user, terminal)
 
 
 def run_database_client(
@@ -61,12 +70,12 @@ def run_database_client(
         command = ["sh", "-c", script, "sh", file, str(login.port), login.user, login.database, *arguments]
         try:
             inside.root.write(file, login.password.reveal(), 0o400, parse_owner(user))
-            return _podman_exec(container, command, user, terminal)
+            return _run_attached("exec", [container, *command], user, terminal)
         finally:
             inside.root.remove(file)
 
 
-def _podman_exec(container: str, command: Sequence[str], user: str | None, terminal: bool) -> int:
+def _run_attached(verb: str, arguments: Sequence[str], user: str | None, terminal: bool) -> int:
     # Podman's default detach sequence would swallow Ctrl-P, both as a key and as a byte of piped data.
     options = [
         "--interactive",
@@ -75,7 +84,7 @@ def _podman_exec(container: str, command: Sequence[str], user: str | None, termi
         *([f"--user={user}"] if user else []),
     ]
     _await_backup_pause()
-    code = subprocess.run(["podman", "exec", *options, container, *command], check=False).returncode
+    code = subprocess.run(["podman", verb, *options, *arguments], check=False).returncode
     return code if code >= 0 else 128 - code
 
 

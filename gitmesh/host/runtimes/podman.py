@@ -170,7 +170,7 @@ class PodmanRuntime:
         }
         addresses = {**filled.spec.hosts, **self._declaration.addresses}
         for name, container in (dict(filled.containers) | jobs).items():
-            hosts = _hosts_text(addresses, container.spec.in_host_network)
+            hosts = hosts_text(addresses, container.spec.in_host_network)
             items[hosts_path(filled.id, name)] = text_file(hosts, name, applied=True)
         return items
 
@@ -752,7 +752,7 @@ class PodmanRuntime:
         return self._cached_dns_failures
 
 
-def _hosts_text(hosts: Mapping[str, str], in_host_network: bool) -> str:
+def hosts_text(hosts: Mapping[str, str], in_host_network: bool) -> str:
     """Return an /etc/hosts that lists the mesh's nodes.
 
     Container names are resolved by podman's DNS. In the host network, a container has the node's hostname.

@@ -1,0 +1,103 @@
+"""Prepare a disposable copy of a service's container for an operator's command.
+
+The copy has its own files, because a stopped service has none and a pull may replace those of a running one.
+"""
+
+from __future__ import annotations
+
+import secrets
+import signal
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.declaration import Declaration
+from gitmesh.fsops import RootDir
+from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.data_lock import WRITER_LABEL, is_fenced
+from gitmesh.host.node.markers import expectations
+from gitmesh.host.node.programs import ContainerError, last_line, podman, run
+from gitmesh.host.runtimes import start_guard, subnets
+from gitmesh.host.runtimes.base import FILES, SECRETS, RuntimeFile, container_files, hosts_path, text_file
+from gitmesh.host.runtimes.podman import hosts_text
+from gitmesh.host.runtimes.run_options import build_run_options
+from gitmesh.host.runtimes.units import MeshOwner, mounted_host_paths, volume_name
+
+_SERVICE_OPTIONS = ("publish", "network-alias", "entrypoint", "tty", "interactive", "user")
+"""The options that would send the service's traffic to the copy, or that the operator chooses."""
+_INIT = "usr/libexec/podman/catatonit"
+"""Without this optional program, the command has PID 1, for which Ctrl-C has no default action."""
+
+
+@contextmanager
+def disposable_container(
+    root: RootDir, declaration: Declaration, filled: FilledAssignment, name: str
+) -> Iterator[list[str]]:
+    """Yield the options and image for `podman run`, then remove the container. Raises `ContainerError`."""
+    owner = MeshOwner(declaration.mesh, declaration.name, expectations(declaration))
+    original, unit = filled.containers[name], f"{name}.exec-{secrets.token_hex(4)}"
+    container = replace(original, spec=replace(original.spec, health=None))
+    _check_data(root, owner, filled, name)
+    if not container.spec.in_host_network:
+        _ensure_network(owner, declaration, filled.id)
+
+    files = container_files(replace(filled, containers={unit: container}, jobs={}))
+    hosts = hosts_text({**filled.spec.hosts, **declaration.addresses}, container.spec.in_host_network)
+    files[hosts_path(filled.id, unit)] = text_file(hosts, unit)
+
+    networks, volume = (owner.unit(filled.id),), partial(volume_name, owner, filled.id)
+    service = build_run_options(filled.id, unit, container, networks, volume)
+    has_init = (root.path / _INIT).exists() and container.spec.plain.get("pid") != "host"
+    options = [
+        ("name", owner.unit(filled.id, unit)),  # a backup pauses the containers with this prefix
+        ("label", f"{WRITER_LABEL}={filled.spec.as_}"),
+        ("log-driver", "none"),  # the output may be a dump or a secret
+        ("init", str(has_init)),
+        *owner.labels(filled.id),
+        *(each for each in service.options if each[0] not in _SERVICE_OPTIONS),
+    ]
+    for number in (signal.SIGHUP, signal.SIGTERM):  # also clean up after a lost connection
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    try:
+        _write_files(root, files)
+        yield ["--rm", *(f"--{option}={value}" for option, value in options), service.image]
+    finally:
+        _remove_files(root, filled.id, unit)
+        run("podman", "rm", "--force", "--ignore", "--volumes", owner.unit(filled.id, unit))
+
+
+def _check_data(root: RootDir, owner: MeshOwner, filled: FilledAssignment, name: str) -> None:
+    """Apply the checks that systemd applies to the service."""
+    if is_fenced(root.path, filled.spec.as_):
+        raise ContainerError(f"the data of {filled.id} is being moved or restored")
+    guarded = owner.guarded_directories(filled.id, mounted_host_paths(filled.containers[name]))
+    for location, expectation in guarded.items():
+        checked = run("sh", f"/{start_guard.SCRIPT}", location, f"/{expectation}")
+        if checked.returncode:
+            raise ContainerError(last_line(checked.stdout + checked.stderr).removeprefix("Error: "))
+
+
+def _ensure_network(owner: MeshOwner, declaration: Declaration, assignment: str) -> None:
+    """Create the network of a stopped service, which reuses it when it resumes."""
+    network, labels = owner.unit(assignment), [f"--{key}={value}" for key, value in owner.labels(assignment)]
+    subnets.create_network(network, labels, declaration.hosts.values())
+    if run("podman", "network", "exists", network).returncode:
+        podman("network", "create", *labels, network)
+
+
+def _write_files(root: RootDir, files: Mapping[str, RuntimeFile]) -> None:
+    root.make_directory(SECRETS, 0o700)
+    for path, file in files.items():
+        root.write(path, file.content, file.mode, file.owner)
+
+
+def _remove_files(root: RootDir, assignment: str, unit: str) -> None:
+    for folder in (f"{FILES}/{assignment}", f"{SECRETS}/{assignment}"):
+        root.remove_tree(f"{folder}/{unit}")
+        for name in root.entries(folder):
+            if name.startswith(f"{unit}."):
+                root.remove(f"{folder}/{name}")
+        root.remove_directory(folder)
