@@ -22,6 +22,7 @@ from gitmesh.host.runtimes.container_exec import NotRunningError
 from gitmesh.host.runtimes.operator_exec import (
     CLIENTS,
     DatabaseLogin,
+    await_backup_pause,
     run_database_client,
     run_in_container,
     run_in_new_container,
@@ -44,6 +45,8 @@ def exec_in_copy(
     root: Path, name: str, command: Sequence[str], *, container: str | None, user: str | None, terminal: bool
 ) -> int:
     """Like `exec_in_service`, in a disposable container of the version that was last applied."""
+    from gitmesh.host.data.journal import load_journals
+    from gitmesh.host.node.data_lock import is_fenced
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.programs import ContainerError, has_systemd
     from gitmesh.host.pull.last_applied import last_applied
@@ -52,13 +55,18 @@ def exec_in_copy(
 
     with access.node_errors("exec"), RootDir(root) as files:
         declaration, id_ = access.local_assignment(root, name)
-        filled = last_applied(LocalNode.read(read_installation(root), files, int(time.time()))).get(id_)
+        await_backup_pause()  # first, or the checks below would be outdated
+        node = LocalNode.read(read_installation(root), files, int(time.time()))
+        filled, applied = last_applied(node).get(id_), node.applied_declaration(id_) or declaration
+        for journal in load_journals(files).values():
+            if id_ in journal.writers and is_fenced(root, journal.transfer.as_):
+                raise CommandError(f"the data of {id_} is being moved or restored", f"gitmesh status {id_}")
         if filled is None or not has_systemd(root):
             raise CommandError(f"{id_} has never been started on this node", f"gitmesh status {id_}")
         chosen = _select_container(id_, list(filled.containers), container)
         user = user or filled.containers[chosen].spec.user
         try:
-            with disposable_container(files, declaration, filled, chosen) as arguments:
+            with disposable_container(files, applied, filled, chosen) as arguments:
                 return run_in_new_container(arguments, command, user, terminal=terminal)
         except ContainerError as error:
             raise CommandError(str(error), f"gitmesh status {id_}") from None

@@ -1,9 +1,9 @@
 """Converge the node from any state to its filled declaration (E2).
 
-Images, directories and files are prepared for all assignments. Each group of related assignments then stops
-its changed containers (consumers first) and starts them (providers first). Unused files are removed last.
-A failed item does not block other items (G9). An assignment that lacks an image or awaits a manual data
-upgrade stays unchanged.
+Images and directories are prepared for all assignments. Each group of related assignments then writes its
+files, stops its changed containers (consumers first) and starts them (providers first). Unused files are
+removed last. A failed item does not block other items (G9). An assignment that lacks an image or awaits a
+manual data upgrade stays unchanged.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ from gitmesh.host.apply.placement import (
     prune,
     remove_obstacles,
 )
-from gitmesh.host.apply.restart_groups import PlannedChange, restart_groups
+from gitmesh.host.apply.restart_groups import ContainerChanges, restart_groups
 from gitmesh.host.apply.start_rounds import start_in_rounds
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node import clock
-from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.programs import ContainerError, remove_disposable_containers
 from gitmesh.host.node.state import (
     APPLIED,
     APPLYING,
@@ -143,13 +143,13 @@ def apply(
     }
     state.save_applied(AppliedState(ahead, os.geteuid()))
     for run in runs:
-        run.place(booted)
+        run.place_directories()
     missing = {location: why_ for run in runs + on_hold for location, why_ in run.blocked.items()}
     for run in runs:
         run.fail_blocked_mounts(missing)
     for leaving in left:
         leaving.stop()
-    _restart_in_groups(runtime, runs)
+    _restart_in_groups(runtime, runs, booted)
     for run in runs:
         run.prune()
     taken_over = {path for run in runs for path in run.paths}
@@ -168,10 +168,13 @@ def apply(
     return (*(each.outcome(in_use) for each in left), *(each.outcome() for each in runs + on_hold))
 
 
-def _restart_in_groups(runtime: Runtime, runs: Sequence[_AssignmentRun]) -> None:
+def _restart_in_groups(runtime: Runtime, runs: Sequence[_AssignmentRun], booted: bool) -> None:
     by_id = {run.id: run for run in runs}
     for ids in restart_groups([run.plan() for run in runs]):
         group = [by_id[each] for each in ids]
+        # With its new unit any earlier, a crashing container would restart before its migration.
+        for run in group:
+            run.place_files(booted)
         for run in reversed(group):
             run.stop()
         _reload_units(runtime, group)
@@ -328,9 +331,11 @@ class _AssignmentRun:
         edited = tuple(sorted(self._edited))
         return replace(self._before, result=APPLYING, since=now, files=files, edited=edited, stopped=False)
 
-    def place(self, booted: bool) -> None:
-        """Create directories, then write files. If just `booted`, missing secrets are not drift."""
+    def place_directories(self) -> None:
         place_directories(self._root, self._runtime, self._directories, self._before, self._placement)
+
+    def place_files(self, booted: bool) -> None:
+        """Write the files and units. If just `booted`, missing secrets are not drift."""
         remove_obstacles(self._root, self._items, self._before, self._placement)
         place_files(self._root, self._items, self._before, self._placement, booted)
 
@@ -354,11 +359,11 @@ class _AssignmentRun:
                         self._placement.failed[shown] = f"is in {self._root.shown(location)}: {why_}"
                         self._placement.reasons[shown] = Reason.DATA_MISSING
 
-    def plan(self) -> PlannedChange:
+    def plan(self) -> ContainerChanges:
         """Decide each container's action."""
         self._decisions = {name: self._decide(name) for name in self._container_order()}
         removes = bool(self._observed.keys() - self._filled.containers.keys()) or self._placement.outdated
-        return PlannedChange(self._filled, self._decisions, removes)
+        return ContainerChanges(self._filled, self._decisions, removes)
 
     def stop(self) -> None:
         """Stop removed and changed containers, last started first."""
@@ -534,6 +539,7 @@ class _RemovedAssignment:
 
     def stop(self) -> None:
         """Stop and remove the assignment's containers."""
+        self._end_commands()
         observed: list[str] = []
         _try_step(self._placement, "its containers", lambda: observed.extend(self._runtime.observe(self.id)))
         for name in self._stop_order(observed):
@@ -541,6 +547,10 @@ class _RemovedAssignment:
                 self._placement, _container_subject(name), partial(self._runtime.stop, self.id, name)
             ):
                 self._stopped.append(name)
+
+    def _end_commands(self) -> None:
+        remove = partial(remove_disposable_containers, self._root.path, self.id)
+        _try_step(self._placement, "its containers", remove)
 
     def _stop_order(self, containers: Collection[str]) -> list[str]:
         return sorted(containers)
@@ -598,6 +608,9 @@ class _StoppedAssignment(_RemovedAssignment):
     ) -> None:
         super().__init__(root, runtime, id_, before)
         self._spec = spec
+
+    def _end_commands(self) -> None:
+        """Do nothing: an operator may be repairing the stopped service."""
 
     def _stop_order(self, containers: Collection[str]) -> list[str]:
         declared = [name for name in reversed(_sort_containers(self._spec)) if name in containers]

@@ -19,7 +19,7 @@ _RESOURCE_PARTS = ("publish", "network", "mounts", "drifted")
 """The changes after which a container may use other ports or directories than before."""
 
 
-class PlannedChange(Struct, frozen=True):
+class ContainerChanges(Struct, frozen=True):
     """The `decisions` about an assignment's containers, and whether it `removes` any others."""
 
     filled: FilledAssignment
@@ -57,12 +57,13 @@ class PlannedChange(Struct, frozen=True):
         return [mount for each in self.filled.spec.runs for mount in each.mounts.values()]
 
 
-def restart_groups(changes: Sequence[PlannedChange]) -> list[list[str]]:
+def restart_groups(changes: Sequence[ContainerChanges]) -> list[list[str]]:
     """Return groups of assignment IDs, each in the order of `changes`.
 
-    The last group has all assignments for which nothing stops, so that their init jobs run in parallel.
+    The first group has all assignments for which nothing stops: they may be down already, or be providers
+    whose network needs a repair.
     """
-    related: list[list[PlannedChange]] = []
+    related: list[list[ContainerChanges]] = []
     for change in changes:
         if change.is_empty:
             continue
@@ -80,10 +81,10 @@ def restart_groups(changes: Sequence[PlannedChange]) -> list[list[str]]:
             members = {each.filled.id for each in group}
             groups.append([id_ for id_ in remaining if id_ in members])
             remaining = [id_ for id_ in remaining if id_ not in members]
-    return [*groups, remaining]
+    return [remaining, *groups]
 
 
-def _are_related(first: PlannedChange, second: PlannedChange) -> bool:
+def _are_related(first: ContainerChanges, second: ContainerChanges) -> bool:
     if first.filled.id in second.filled.spec.needs or second.filled.id in first.filled.spec.needs:
         return True
     if first.changes_resources and second.changes_resources:

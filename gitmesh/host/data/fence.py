@@ -5,7 +5,6 @@ Each service gets a drop-in whose condition never holds, so the fence works with
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Collection, Iterable
 
 from msgspec import Struct
@@ -14,8 +13,16 @@ from msgspec.structs import replace
 from gitmesh.core.model.transfer import Storage, Transfer
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.journal import load_state, save_state
-from gitmesh.host.node.data_lock import FENCES, WRITER_LABEL
-from gitmesh.host.node.programs import await_start, has_systemd, podman, run, systemctl, unit_state
+from gitmesh.host.node.data_lock import FENCES
+from gitmesh.host.node.programs import (
+    await_start,
+    has_systemd,
+    podman,
+    remove_disposable_containers,
+    run,
+    systemctl,
+    unit_state,
+)
 from gitmesh.host.node.state import APPLIED, AppliedAssignment, StateStore
 from gitmesh.host.runtimes import manual_changes
 from gitmesh.host.runtimes.installed_units import unit_name_of_file
@@ -56,9 +63,8 @@ def stop_writers(root: RootDir, transfer: Transfer, writers: Collection[str]) ->
         systemctl("stop", *fence.units)
         # A container that was started by hand outlives its unit.
         podman("rm", "--force", "--ignore", *(each.removesuffix(".service") for each in fence.units))
-    if has_systemd(root.path) and shutil.which("podman"):
-        for container in podman("ps", "--all", "-q", f"--filter=label={WRITER_LABEL}={transfer.as_}").split():
-            podman("rm", "--force", "--ignore", "--volumes", container)
+    for id_ in writers:
+        remove_disposable_containers(root.path, id_)
 
 
 def resume_writers(root: RootDir, transfer: Transfer) -> None:

@@ -11,8 +11,6 @@ from gitmesh.host.node.home import HOME, BusyError, apply_lock
 
 FENCES = f"{HOME}/fences"
 """One file per identity whose application a transfer has stopped."""
-WRITER_LABEL = "gitmesh.writes"
-"""The label with the identity whose data a disposable container uses."""
 _LOCKS = "run/gitmesh/data-locks"
 
 

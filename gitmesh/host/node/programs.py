@@ -17,6 +17,8 @@ _START_TIMEOUT_SECONDS = 90
 """The default start timeout of systemd."""
 
 ERROR = "Error: "
+DISPOSABLE_LABEL = "gitmesh.disposable"
+"""The label that names the assignment of a container from `exec --new`."""
 
 
 class ContainerError(Exception):
@@ -53,6 +55,15 @@ def stop_container(unit: str) -> None:
     """Stop a container's unit after any start in progress has finished. Raises `ContainerError`."""
     await_start(unit)
     systemctl("stop", unit, missing_is_fine=True)
+
+
+def remove_disposable_containers(root: Path, assignment: str = "") -> None:
+    """End the `exec --new` commands of one assignment, or by default of all. Raises `ContainerError`."""
+    if not has_systemd(root) or not os.access("/usr/bin/podman", os.X_OK):
+        return
+    label = f"{DISPOSABLE_LABEL}={assignment}" if assignment else DISPOSABLE_LABEL
+    for container in podman("ps", "--all", "--quiet", f"--filter=label={label}").split():
+        podman("rm", "--force", "--ignore", "--volumes", container)
 
 
 def await_start(unit: str) -> None:

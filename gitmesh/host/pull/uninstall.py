@@ -23,7 +23,7 @@ from gitmesh.host.node.enrolment import SERVICE, TIMER
 from gitmesh.host.node.home import BACKUP_CACHE, BACKUP_UNITS, ETC, HOME, DamagedStateError
 from gitmesh.host.node.man_page import PAGE
 from gitmesh.host.node.markers import CONTENT
-from gitmesh.host.node.programs import has_systemd, run, systemctl
+from gitmesh.host.node.programs import has_systemd, remove_disposable_containers, run, systemctl
 from gitmesh.host.node.runtime_table import has_podman
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.node.state import StateStore
@@ -167,6 +167,7 @@ def uninstall(
         progress("sending the final report")
         if why := send_final_report(root, int(time.time())):
             warn(f"could not report that this node left, which is expected if it was revoked: {why}")
+        remove_disposable_containers(root.path)
         units = tuple(unit_files(root))
         started = sorted({unit_name_of_file(each) for each in units} - {""})
         # Restart only running units, so that manually stopped units stay stopped.

@@ -5,11 +5,11 @@ The copy has its own files, because a stopped service has none and a pull may re
 
 from __future__ import annotations
 
-import secrets
+import os
 import signal
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from msgspec.structs import replace
@@ -17,13 +17,14 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.node.data_lock import WRITER_LABEL, is_fenced
 from gitmesh.host.node.markers import expectations
-from gitmesh.host.node.programs import ContainerError, last_line, podman, run
+from gitmesh.host.node.programs import DISPOSABLE_LABEL, ContainerError, last_line, podman, run
 from gitmesh.host.runtimes import start_guard, subnets
 from gitmesh.host.runtimes.base import FILES, SECRETS, RuntimeFile, container_files, hosts_path, text_file
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.podman import hosts_text
 from gitmesh.host.runtimes.run_options import build_run_options
+from gitmesh.host.runtimes.stable_address import forget_addresses_command
 from gitmesh.host.runtimes.units import MeshOwner, mounted_host_paths, volume_name
 
 _SERVICE_OPTIONS = ("publish", "network-alias", "entrypoint", "tty", "interactive", "user")
@@ -38,11 +39,11 @@ def disposable_container(
 ) -> Iterator[list[str]]:
     """Yield the options and image for `podman run`, then remove the container. Raises `ContainerError`."""
     owner = MeshOwner(declaration.mesh, declaration.name, expectations(declaration))
-    original, unit = filled.containers[name], f"{name}.exec-{secrets.token_hex(4)}"
+    original, unit = filled.containers[name], f"{name}.exec-{os.getpid()}"
     container = replace(original, spec=replace(original.spec, health=None))
-    _check_data(root, owner, filled, name)
+    _check_directories(owner, filled, name)
     if not container.spec.in_host_network:
-        _ensure_network(owner, declaration, filled.id)
+        _ensure_network(root, owner, declaration, filled.id)
 
     files = container_files(replace(filled, containers={unit: container}, jobs={}))
     hosts = hosts_text({**filled.spec.hosts, **declaration.addresses}, container.spec.in_host_network)
@@ -53,7 +54,7 @@ def disposable_container(
     has_init = (root.path / _INIT).exists() and container.spec.plain.get("pid") != "host"
     options = [
         ("name", owner.unit(filled.id, unit)),  # a backup pauses the containers with this prefix
-        ("label", f"{WRITER_LABEL}={filled.spec.as_}"),
+        ("label", f"{DISPOSABLE_LABEL}={filled.id}"),
         ("log-driver", "none"),  # the output may be a dump or a secret
         ("init", str(has_init)),
         *owner.labels(filled.id),
@@ -61,18 +62,17 @@ def disposable_container(
     ]
     for number in (signal.SIGHUP, signal.SIGTERM):  # also clean up after a lost connection
         signal.signal(number, lambda received, _: sys.exit(128 + received))
-    try:
+    with ExitStack() as cleanup:
+        cleanup.callback(_remove_files, root, filled.id, unit)
+        cleanup.callback(run, "podman", "rm", "--force", "--ignore", "--volumes", owner.unit(filled.id, unit))
+        for number in (signal.SIGHUP, signal.SIGTERM, signal.SIGINT):
+            cleanup.callback(signal.signal, number, signal.SIG_IGN)
         _write_files(root, files)
         yield ["--rm", *(f"--{option}={value}" for option, value in options), service.image]
-    finally:
-        _remove_files(root, filled.id, unit)
-        run("podman", "rm", "--force", "--ignore", "--volumes", owner.unit(filled.id, unit))
 
 
-def _check_data(root: RootDir, owner: MeshOwner, filled: FilledAssignment, name: str) -> None:
-    """Apply the checks that systemd applies to the service."""
-    if is_fenced(root.path, filled.spec.as_):
-        raise ContainerError(f"the data of {filled.id} is being moved or restored")
+def _check_directories(owner: MeshOwner, filled: FilledAssignment, name: str) -> None:
+    """Run the guard that systemd runs before the service starts."""
     guarded = owner.guarded_directories(filled.id, mounted_host_paths(filled.containers[name]))
     for location, expectation in guarded.items():
         checked = run("sh", f"/{start_guard.SCRIPT}", location, f"/{expectation}")
@@ -80,12 +80,20 @@ def _check_data(root: RootDir, owner: MeshOwner, filled: FilledAssignment, name:
             raise ContainerError(last_line(checked.stdout + checked.stderr).removeprefix("Error: "))
 
 
-def _ensure_network(owner: MeshOwner, declaration: Declaration, assignment: str) -> None:
+def _ensure_network(root: RootDir, owner: MeshOwner, declaration: Declaration, assignment: str) -> None:
     """Create the network of a stopped service, which reuses it when it resumes."""
     network, labels = owner.unit(assignment), [f"--{key}={value}" for key, value in owner.labels(assignment)]
-    subnets.create_network(network, labels, declaration.hosts.values())
-    if run("podman", "network", "exists", network).returncode:
+    if not _network_exists(network):
+        run("sh", "-c", forget_addresses_command(network))
+        subnets.create_network(network, labels, declaration.hosts.values())  # only if subnets could clash
+    if not _network_exists(network):
         podman("network", "create", *labels, network)
+    if root.exists(GUARD_SCRIPT):  # its rules name the network's bridge
+        run("sh", f"/{GUARD_SCRIPT}")
+
+
+def _network_exists(network: str) -> bool:
+    return run("podman", "network", "exists", network).returncode == 0
 
 
 def _write_files(root: RootDir, files: Mapping[str, RuntimeFile]) -> None:

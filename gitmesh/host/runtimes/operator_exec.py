@@ -83,12 +83,12 @@ def _run_attached(verb: str, arguments: Sequence[str], user: str | None, termina
         *["--tty"] * terminal,
         *([f"--user={user}"] if user else []),
     ]
-    _await_backup_pause()
+    await_backup_pause()
     code = subprocess.run(["podman", verb, *options, *arguments], check=False).returncode
     return code if code >= 0 else 128 - code
 
 
-def _await_backup_pause() -> None:
+def await_backup_pause() -> None:
     """podman cannot enter a paused container. The guard ends every pause after `max-pause`."""
     pausing = ("activating", "active", "deactivating")
     with suppress(ContainerError):  # without systemd, backups pause nothing

@@ -15,7 +15,7 @@ from threading import Lock
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.declaration import ContainerSpec, Declaration, qualify_image, stopped_assignments
+from gitmesh.core.model.declaration import ContainerSpec, Declaration, qualify_image
 from gitmesh.core.model.health import (
     SETTLE_SECONDS,
     Health,
@@ -231,9 +231,9 @@ class PodmanRuntime:
 
     def reload_units(self) -> None:
         """Reload systemd if a unit was added, changed or removed."""
-        # A stopped service has no units, and its registry may drop the image before it resumes.
-        stopped = stopped_assignments(self._declaration).values()
-        images = {qualify_image(each.image) for spec in stopped for each in spec.runs if each.image}
+        # A stopped service has no units, and a later group's are not written yet.
+        declared = self._declaration.assignments.values()
+        images = {qualify_image(each.image) for spec in declared for each in spec.runs if each.image}
         self._units.reload_units(images)
 
     # --- current state ---------------------------------------------------------------------------------

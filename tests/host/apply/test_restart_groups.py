@@ -60,3 +60,22 @@ def test_resource_is_released_before_another_service_takes_it(node, resource):
 def test_unchanged_provider_does_not_join_its_consumers(node):
     services = {"a": {"image": "server"}, "b": {"needs": ("a@athens",)}, "c": {"needs": ("a@athens",)}}
     assert update(node, services, services) == SEPARATELY[2:]
+
+
+def test_service_that_is_down_starts_before_any_restart(node):
+    old = declare(1)
+    node.apply(replace(old, assignments={id_: old.assignments[id_] for id_ in ("a@athens", "b@athens")}))
+    node.runtime.take()
+    node.apply(declare(2))
+    assert node.runtime.take() == ["start c", *SEPARATELY[:4]]
+
+
+def test_service_keeps_its_files_until_its_turn(node, monkeypatch):
+    def is_written():
+        return any(b"NEW_SETTING" in content for path, (_, content) in node.tree().items() if "c@" in path)
+
+    node.apply(declare(1))
+    seen, stop = [], node.runtime.stop
+    monkeypatch.setattr(node.runtime, "stop", lambda *names: seen.append(is_written()) or stop(*names))
+    node.apply(declare(2, c={"env": {"NEW_SETTING": "1"}}))
+    assert seen == [False, False, True]

@@ -44,7 +44,7 @@ def test_stop_deletes_only_unused_resources(
         applied = AppliedAssignment(APPLIED, files={path: unit.mark for path, unit in units.items()})
         StateStore(root).save_applied(AppliedState({WEB: applied}))
         runtime.reload_units()
-        pulled_long_ago = {each: {"names": [each], "needed": 1} for each in (IMAGE, UNUSED)}
+        pulled_long_ago = {each: {"names": [each], "needed": 1, "unused": True} for each in (IMAGE, UNUSED)}
         root.write("var/lib/gitmesh/images.json", json.dumps({"images": pulled_long_ago}).encode())
         apply(root, filled, runtime, now=1000)
 
