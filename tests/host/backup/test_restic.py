@@ -49,9 +49,10 @@ def test_only_idle_commands_time_out(
     monkeypatch.setattr(restic_process, "STALL_SECONDS", 3)
     reports: list[tuple[int, int]] = []
     slow = limited(repository, MIB).with_progress(lambda *each: reports.append(each))
-    saved = slow.backup(random_files(tmp_path / "data", 7))
-    assert reports[-1] == (7 * MIB, 7 * MIB)
-    slow.restore(saved.id, tmp_path / "out")
+    saved = slow.backup("--pack-size=4", random_files(tmp_path / "data", 12))
+    assert reports[-1] == (12 * MIB, 12 * MIB)
+    # restic 0.18 writes only after it has received a pack, so the packs must arrive one after another.
+    slow.restore(saved.id, tmp_path / "out", "--option=rest.connections=1")
     assert reports[-1][0] > MIB and reports[-1][1] == 0
 
     with socket.create_server((ADDRESS, 0)) as silent, pytest.raises(BackupError) as caught:
