@@ -76,9 +76,11 @@ class ResticOutput(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         assert self._process.stdout is not None
         pipe = self._process.stdout.fileno()
+        poller = select.poll()  # `select` rejects descriptors from 1024 on
+        poller.register(pipe, select.POLLIN)
         while True:
             wait = min(self._checked + 1, self._deadline) - time.monotonic()
-            is_ready = bool(select.select([pipe], [], [], max(0, wait))[0])
+            is_ready = bool(poller.poll(1000 * max(0, wait)))
             if is_ready and not self._is_status:
                 self._worked = time.monotonic()
             if wait <= 0:

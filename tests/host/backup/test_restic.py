@@ -19,6 +19,7 @@ from gitmesh.host.backup import restic_process
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository, restic_version
 from gitmesh.trust.secret import Secret
 from tests.host.backup.storage_servers import ADDRESS, CREDENTIAL, rest_storage
+from tests.real import require
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.usefixtures("each_restic")]
 MIB = 1 << 20
@@ -151,3 +152,13 @@ def test_s3_region_reaches_the_storage() -> None:
         ):
             request = client.recv(1 << 16)
     assert b" /bucket/" in request and b"/hellas-1/s3/aws4_request" in request
+
+
+def test_output_is_read_with_many_open_files(repository: Repository) -> None:
+    require(os.sysconf("SC_OPEN_MAX") > 2048, "the limit for open files is too low")
+    descriptors = [os.open(os.devnull, os.O_RDONLY) for _ in range(1024)]
+    try:
+        assert repository.snapshots() == []
+    finally:
+        for each in descriptors:
+            os.close(each)
