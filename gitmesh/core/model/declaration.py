@@ -18,6 +18,7 @@ from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
 from gitmesh.core.model.remotes import RemotesSpec
 from gitmesh.core.model.rotation import Slot
+from gitmesh.core.model.schedule import seconds
 from gitmesh.core.model.transfer import Transfer
 from gitmesh.core.model.wireguard import WireGuardSpec
 
@@ -149,6 +150,20 @@ class PublishSpec(Struct, frozen=True):
     reach: str
 
 
+START_FIRST = "start-first"
+STOP_FIRST = "stop-first"
+
+
+def without_drain(plain: Mapping[str, Json]) -> dict[str, Json]:
+    """Return a container's options without `stop.drain`, which does not affect how the container runs."""
+    options = dict(plain)
+    if "drain" in options.get("stop", {}):
+        options["stop"] = {key: value for key, value in plain["stop"].items() if key != "drain"}
+        if not options["stop"]:
+            del options["stop"]
+    return options
+
+
 class ContainerSpec(Struct, frozen=True):
     """A declared container. `plain` holds settings copied from the module (shm, stop, limits, …)."""
 
@@ -171,6 +186,16 @@ class ContainerSpec(Struct, frozen=True):
     @property
     def in_host_network(self) -> bool:
         return self.plain.get("network") == "host"
+
+    @property
+    def starts_first(self) -> bool:
+        """Return whether a replacement must be healthy before the running container stops."""
+        return self.plain.get("update") == START_FIRST
+
+    @property
+    def drain_seconds(self) -> int:
+        """Return how long a replaced start-first container may finish its requests."""
+        return seconds(self.plain.get("stop", {}).get("drain", "30s"))
 
     @property
     def needs_ipv6(self) -> bool:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import (
+    STOP_FIRST,
     AnswerHole,
     ContainerSpec,
     FileSpec,
@@ -27,6 +28,7 @@ from gitmesh.core.model.declaration import (
     container_holes,
     file_holes,
     in_consumer_folder,
+    without_drain,
 )
 from gitmesh.core.model.frozen_text import (
     ANSWER_PART,
@@ -137,7 +139,7 @@ def _fingerprint_parts(encoded: Mapping[str, Json]) -> Iterator[tuple[str, Json]
     """Yield (part name, value) for an encoded container, with one part per variable and mount."""
     for key, value in encoded.items():
         if key == "plain":
-            yield from value.items()
+            yield from (each for each in without_drain(value).items() if each != ("update", STOP_FIRST))
         elif key in ("env", "env-file", "mounts"):
             yield from ((f"{key} {name}", each) for name, each in value.items())
         else:

@@ -61,6 +61,9 @@ def _check_containers(gate: KeyGate, module: Module) -> Iterator[Refusal]:
             if value is not False:  # an older node may ignore an option that is switched off
                 use = f"`{container.name}` sets `{key}`"
                 yield from gate.check(KeyScope.CONTAINER, key, subject, use, container.place(key))
+        if "drain" in container.plain.get("stop", {}):
+            use, at = f"`{container.name}` sets `stop.drain`", container.place("stop", "drain")
+            yield from gate.check(KeyScope.CONTAINER, "stop.drain", subject, use, at)
     for name, job in module.jobs.items():
         subject = f"{module.name}.jobs.{name}"
         if job.where == "like" and job.container is None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import without_drain
 from gitmesh.core.model.mesh import ConditionalPart, Container, Json
 from gitmesh.core.model.refusal import At
 
@@ -17,12 +18,14 @@ def merge_like(
 ) -> Container:
     """Return `own` merged over `base`: maps merge, and other settings replace.
 
-    `publish` and `health` are not inherited. `base_entry` and `entry` are the two raw YAML entries.
+    `publish`, `health`, `update` and `stop.drain` are not inherited. `base_entry` and `entry` are the two
+    raw YAML entries.
     """
     when = {name: replace(each, publish=()) for name, each in base.when.items()}
     for name, each in own.when.items():
         when[name] = _merge_conditional_parts(when[name], each) if name in when else each
-    plain = dict(base.plain)
+    plain = without_drain(base.plain)
+    plain.pop("update", None)
     for key, value in own.plain.items():
         both_maps = isinstance(value, dict) and isinstance(plain.get(key), dict)
         plain[key] = {**plain[key], **value} if both_maps else value
