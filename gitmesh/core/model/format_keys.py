@@ -74,7 +74,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "privileged": FIRST_RELEASE,
         "within": FIRST_RELEASE,
     },
-    KeyScope.JOB: {"image": V0_2, "after": V0_2},
+    KeyScope.JOB: {"image": V0_2, "after": V0_2, "at": V0_4},
     KeyScope.PROVIDES: {"edge-certificate": V0_4},
     KeyScope.ADAPTER: {"at": V0_2},
 }
@@ -83,6 +83,7 @@ NEW_USES: Mapping[tuple[KeyScope, str], str] = {
     (KeyScope.ASSIGNMENT, "from"): "if the service waits for the data",
     (KeyScope.ASSIGNMENT, "fresh"): "for a secret",
     (KeyScope.REQUIREMENT, "owner"): "if a directory omits it",
+    (KeyScope.JOB, "at"): "if it is `release`",
     (KeyScope.ADAPTER, "at"): "if it gives `edge` a directory",
 }
 """The keys that need their release only when they are used in this way."""

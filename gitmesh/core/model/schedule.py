@@ -1,4 +1,4 @@
-"""Job schedules: `init`, `every 5m`, or a systemd calendar expression.
+"""Job schedules: `init`, `release`, `every 5m`, or a systemd calendar expression.
 
 Calendar expressions use the normal form of systemd.time(7), `[WEEKDAYS] [YEAR-MONTH-DAY]
 [HOUR:MINUTE[:SECOND]] [ZONE]`, with lists, ranges, steps and `*`, or a shorthand such as `daily`.
@@ -11,6 +11,10 @@ from collections.abc import Mapping
 
 from gitmesh.core.model.wording import closest_match
 
+RELEASE = "release"
+"""The schedule of a job that runs once per release, before any container is replaced."""
+EVENTS = ("init", RELEASE)
+"""The schedules that have no timer."""
 SHORTHANDS = (
     "minutely", "hourly", "daily", "weekly", "monthly", "quarterly", "semiannually", "yearly", "annually",
 )  # fmt: skip
@@ -42,7 +46,7 @@ def job_timeout(at: str, settings: Mapping[str, object]) -> str:
         return str(settings["within"])
     if at.startswith("every "):
         return max(at.removeprefix("every "), "1h", key=seconds)
-    return "1h" if at == "init" else "12h"
+    return "1h" if at in EVENTS else "12h"
 
 
 def zone_of(at: str) -> str:
@@ -53,16 +57,16 @@ def zone_of(at: str) -> str:
 
 def in_zone(at: str, zone: str) -> str:
     """Append `zone` to a calendar expression without one, so that systemd ignores the node's zone."""
-    return at if at == "init" or at.startswith("every ") or zone_of(at) else f"{at} {zone}"
+    return at if at in EVENTS or at.startswith("every ") or zone_of(at) else f"{at} {zone}"
 
 
 def schedule_problem(text: str) -> str | None:
     """Return why a job's schedule is invalid, or None if it is valid."""
-    if text == "init" or _EVERY.fullmatch(text):
+    if text in EVENTS or _EVERY.fullmatch(text):
         return None
     if zone := zone_of(text):
         text = text.removesuffix(f" {zone}")
-        if text == "init":
+        if text in EVENTS:
             return "only a calendar expression can have a time zone"
     if text in SHORTHANDS:
         return None
@@ -71,7 +75,7 @@ def schedule_problem(text: str) -> str | None:
     if _CRON.fullmatch(text) and re.fullmatch(r"[0-9*/, .-]+", text):
         return "expected a systemd calendar expression, not cron syntax"
     fault = _calendar_fault(text)
-    near = fault and closest_match(text.lower(), ("init", *SHORTHANDS), 0.75)
+    near = fault and closest_match(text.lower(), (*EVENTS, *SHORTHANDS), 0.75)
     return f"unknown schedule; did you mean `{near}`?" if near else fault
 
 

@@ -11,6 +11,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.mesh import Module, ProviderKind
 from gitmesh.core.model.refusal import At, Fix, Refusal
+from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -66,7 +67,10 @@ def _check_containers(gate: KeyGate, module: Module) -> Iterator[Refusal]:
             yield from gate.check(KeyScope.CONTAINER, "stop.drain", subject, use, at)
     for name, job in module.jobs.items():
         subject = f"{module.name}.jobs.{name}"
-        if job.where == "like" and job.container is None:
+        if job.schedule == RELEASE:
+            use = f"the job `{name}` sets `at: release`"
+            yield from gate.check(KeyScope.JOB, "at", subject, use, job.at.child("at"))
+        elif job.where == "like" and job.container is None:
             use = f"the job `{name}` has its own image"
             yield from gate.check(KeyScope.JOB, "image", subject, use, job.at.child("image"))
         elif "after" in job.spec.plain:

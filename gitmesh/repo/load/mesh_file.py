@@ -30,7 +30,7 @@ from gitmesh.core.model.mesh import (
     RolloutPolicy,
 )
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, as_fixes, drop_fix, fill_fix
-from gitmesh.core.model.schedule import schedule_problem, zone_of
+from gitmesh.core.model.schedule import EVENTS, schedule_problem, zone_of
 from gitmesh.core.model.wording import closest_match
 
 FILE = "mesh.yaml"
@@ -291,7 +291,7 @@ def _check_backup(backup: BackupSettings, contents: CommitContents) -> Iterator[
 
 
 def _check_backup_schedule(schedule: str, at: At) -> Iterator[Refusal]:
-    problem = "`init` does not repeat" if schedule == "init" else schedule_problem(schedule)
+    problem = f"`{schedule}` does not repeat" if schedule in EVENTS else schedule_problem(schedule)
     if problem:
         yield _mesh_refusal(problem, at, "use a schedule such as `02:00`, `Sun 04:30` or `every 6h`")
     elif (zone := zone_of(schedule)) and zone not in time_zones():
