@@ -17,7 +17,7 @@ from pathlib import Path
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration, FileSpec
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import apply
+from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.runtimes.create import create_runtime
 

@@ -17,8 +17,9 @@ from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.record import Orphan
 from gitmesh.fsops import RootDir
+from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.purge import purge
-from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node import state
@@ -123,7 +124,7 @@ class Step:
                 declared = codec.decode(Declaration, json.loads(files["declaration.json"]))
                 return fill(declared, self.values).assignments.get(id_)
 
-            settled = apply_or_roll_back(root, runtime, self.filled, earlier, now=self.now, bundle=name)
+            settled = converge(root, runtime, self.filled, earlier, now=self.now, bundle=name)
             kept.save_purged(purge(root, self.declaration, kept.applied(), already_purged=kept.purged()).ids)
             return settled
 

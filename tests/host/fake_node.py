@@ -12,7 +12,8 @@ from gitmesh import fsops
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import ApplyResult, apply
+from gitmesh.host.apply.result import ApplyResult
+from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError

@@ -1,4 +1,4 @@
-"""Apply a filled declaration to the node, and roll back changes that fail.
+"""Apply a filled declaration to the node.
 
-Step 5 of a pull (`host.pull.steps.apply`) enters at `rollback.py`, which calls `phases.py`.
+Step 5 of a pull enters at `converge.py`. The sequence of an update is in `update.py`.
 """

@@ -87,6 +87,8 @@ class FailedDeclaration(Struct, frozen=True):
     deploy: int
     why: str
     since: int
+    rejected: bool = False
+    """Whether it failed before it replaced the running version."""
 
 
 class RunHistory(Struct, frozen=True):

@@ -22,7 +22,7 @@ from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.frozen_text import PAUSE_PREFIX
 from gitmesh.core.model.health import HealthSample
 from gitmesh.core.model.ids import module_of
-from gitmesh.host.apply.rollback import ApplySummary
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.consumers import ServedRequirement

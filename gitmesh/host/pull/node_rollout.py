@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration, in_consumer_folder
 from gitmesh.core.model.ids import module_of
-from gitmesh.host.apply.rollback import ApplySummary
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.state import StateStore

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.rollback import forget_failures
+from gitmesh.host.apply.history import forget_failures
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.home import BACKUPS, HOME, apply_lock

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.dependencies import Dependency
     from gitmesh.core.model.transfer import TransferProgress
-    from gitmesh.host.apply.phases import ApplyResult
+    from gitmesh.host.apply.result import ApplyResult
     from gitmesh.trust.documents import (
         ApplyFailure,
         AssignmentNote,

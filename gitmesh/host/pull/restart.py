@@ -9,7 +9,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.health import Health, health_timeout
 from gitmesh.fsops import RootDir, exclusive_lock
-from gitmesh.host.apply.phases import container_order
+from gitmesh.host.apply.order import container_order
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import Installation

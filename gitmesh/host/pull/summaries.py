@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.frozen_text import parse_purged
 
 if TYPE_CHECKING:
-    from gitmesh.host.apply.phases import ApplyResult
+    from gitmesh.host.apply.result import ApplyResult
     from gitmesh.host.pull.pull_result import PullResult
     from gitmesh.trust.documents import Report, ReportedWait
 

@@ -12,7 +12,7 @@ from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Co
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import parse_pause
 from gitmesh.core.model.ids import assignment_of
-from gitmesh.host.apply.rollback import ApplySummary
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.pull.conditions import PullFinding
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait, Rollout, RunState
 

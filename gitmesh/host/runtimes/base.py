@@ -62,9 +62,9 @@ class RuntimeSnapshot(Protocol):
 class Runtime(Protocol):
     """The interface for running containers. An OSError or `ContainerError` fails only one container.
 
-    Each pull that applies creates a runtime and calls `prepare`. `host.apply.phases` then calls `items`,
+    Each pull that applies creates a runtime and calls `prepare`. `host.apply.update` then calls `items`,
     `observe`, `fetch` and `take_over`, writes directories and files, and calls `stop`, `reload_units` and,
-    for each container, `start`, `reload` or `refresh`. `host.apply.rollback` calls `health` and the other
+    for each container, `start`, `reload` or `refresh`. `host.apply.converge` calls `health` and the other
     status methods. `restart` serves `gitmesh restart`, and `snapshot` serves the idle-pull check.
     """
 

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration, DirectorySpec, FileSpec
-from gitmesh.host.apply.phases import ApplyResult, start_order
+from gitmesh.host.apply.order import start_order
 from gitmesh.host.apply.placement import Placement, prune
+from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError

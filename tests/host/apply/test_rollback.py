@@ -12,7 +12,9 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, JobSpec
 from gitmesh.core.model.health import AssignmentHealth, Health, HealthSample, HealthState, awaits_sibling
-from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back, forget_failures
+from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.history import forget_failures
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.data.provider_moves import stop_moving_consumers
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
@@ -77,7 +79,7 @@ class RollbackNode(Node):
 
         filled = stop_moving_consumers(declaration, values, fill(declaration, values))
         name, clock = f"{seq}-x", lambda: now + took
-        return apply_or_roll_back(
+        return converge(
             self.root,
             self.runtime,
             filled,

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration, LoginHole, TextWithHoles
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import ApplyResult, apply
+from gitmesh.host.apply.result import ApplyResult
+from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.files import FilesRuntime

@@ -10,7 +10,7 @@ import pytest
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, MountSpec
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import apply
+from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import APPLIED, AppliedAssignment, AppliedState, StateStore
 from gitmesh.host.runtimes.create import create_runtime

@@ -13,8 +13,8 @@ from gitmesh.core.adopt.inspect_output import MountPoint, PublishedPort, Running
 from gitmesh.core.model.condition import Condition, Reason, Severity, with_start_times
 from gitmesh.core.model.declaration import ProvisionSpec
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import ApplyResult
-from gitmesh.host.apply.rollback import ApplySummary
+from gitmesh.host.apply.result import ApplyResult
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import to_format1

@@ -8,7 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back
+from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.clock import format_utc
@@ -55,7 +56,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
     # Before a protected service starts, and again once the services that leave have stopped.
     _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
-    summary = apply_or_roll_back(
+    summary = converge(
         node.root,
         runtime,
         _preserve_renamed(node, bundle.declaration, without_assignments(admitted.declaration, unstarted)),

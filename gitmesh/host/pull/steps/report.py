@@ -11,7 +11,7 @@ from gitmesh import __version__
 from gitmesh.core.model.condition import Condition, Reason, with_start_times
 from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.core.model.mesh import Json
-from gitmesh.host.apply.phases import ApplyResult
+from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.data.remarks import current_remarks
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle

@@ -9,7 +9,7 @@ from pathlib import Path
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import apply
+from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import SecretValue, Values, fill
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.foreign_containers import list_local_containers

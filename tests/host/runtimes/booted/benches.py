@@ -13,7 +13,8 @@ import pytest
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.phases import ApplyResult, apply
+from gitmesh.host.apply.result import ApplyResult
+from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.runtimes.create import create_runtime
 from tests.host.runtimes.booted.image import image_root

@@ -10,7 +10,7 @@ from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply import start_rounds
-from gitmesh.host.apply.rollback import apply_or_roll_back
+from gitmesh.host.apply.converge import converge
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.pull.conditions import apply_conditions
@@ -30,9 +30,7 @@ def main() -> None:
 
     with RootDir(Path("/")) as root:
         runtime = create_runtime(root, newest, Values(), sys.argv[1])
-        done = apply_or_roll_back(
-            root, runtime, fill(newest, Values()), earlier, now=given["now"], bundle=bundle
-        )
+        done = converge(root, runtime, fill(newest, Values()), earlier, now=given["now"], bundle=bundle)
         seen = codec.encode(runtime.snapshot())
     json.dump(
         {

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, MountSpec
-from gitmesh.host.apply.phases import ApplyResult
+from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.runtime_table import RUNTIMES
 from tests.host.runtimes.booted.benches import BENCHES, Bench, FolderBench, bench_of

@@ -1,0 +1,66 @@
+"""The result of applying one assignment, and how a step records its failure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec import field
+
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.host.apply.placement import (
+    Placement,
+    error_reason,
+)
+from gitmesh.host.node.programs import ContainerError
+
+LEFT = "left"
+
+
+class ApplyResult(PartialStruct, frozen=True):
+    """The result of applying one assignment. `failed` maps absolute paths and containers to errors."""
+
+    NOT_COMPARED = ("reasons",)
+
+    assignment: str
+    result: str
+    """`applied`, `failed` or `left`."""
+    changed: tuple[str, ...] = ()
+    drifted: tuple[str, ...] = ()
+    """Paths and `container <name>` entries whose drift was repaired (E3)."""
+    removed: tuple[str, ...] = ()
+    stopped: tuple[str, ...] = ()
+    started: tuple[str, ...] = ()
+    unstarted: tuple[str, ...] = ()
+    """Containers that failed to start; `failed` has the errors."""
+    reloaded: tuple[str, ...] = ()
+    why: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The changes that caused each container to be recreated or reloaded."""
+    unset_owners: tuple[str, ...] = ()
+    """Paths whose owner could not be set without root privileges."""
+    not_run: tuple[str, ...] = ()
+    """Jobs and adapters that the runtime does not support."""
+    kept: tuple[str, ...] = ()
+    """Data directories retained after the assignment was removed (E5)."""
+    failed: Mapping[str, str] = field(default_factory=dict)
+    reasons: Mapping[str, Reason] = field(default_factory=dict)
+    """Status reasons for the entries of `failed` that have a specific cause."""
+    rejected: str = ""
+    """Why the new version was given up before it replaced anything."""
+
+
+def try_step(placement: Placement, subject: str, step: Callable[[], None]) -> bool:
+    """Run `step` and return whether it succeeded, recording any failure in `placement`."""
+    try:
+        step()
+    except ContainerError as failed:
+        placement.failed[subject], placement.reasons[subject] = str(failed), failed.reason
+    except OSError as error:
+        placement.failed[subject] = error_reason(error)
+    else:
+        return True
+    return False
+
+
+def container_subject(container: str) -> str:
+    return f"container {container}"

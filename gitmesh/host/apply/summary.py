@@ -1,0 +1,176 @@
+"""What a pull reports about the versions, health and jobs of its assignments."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
+from gitmesh.core.model.health import (
+    AssignmentHealth,
+    HealthSample,
+    rollback_obstacle,
+)
+from gitmesh.core.model.image_versions import tag_of
+from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.host.apply.history import (
+    has_failed,
+)
+from gitmesh.host.apply.result import LEFT, ApplyResult
+from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
+from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
+from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.state import (
+    FAILED,
+    RunHistory,
+)
+from gitmesh.host.runtimes.base import Runtime
+
+
+class FailingAssignment(Struct, frozen=True):
+    """An assignment whose declaration from `deploy` failed. `no_rollback_reason` is set if it could not be
+    rolled back."""
+
+    assignment: str
+    deploy: int
+    why: str
+    since: int
+    rolled_back: bool
+    no_rollback_reason: str = ""
+    running_tags: tuple[str, ...] = ()
+    """The image tags of the version that runs now."""
+
+
+class ApplySummary(PartialStruct, frozen=True):
+    """The apply results and the health of the node's assignments.
+
+    `starting` and `works` map ids to the time when that state began. `held` lists assignments held by a
+    rollout, and `running` lists those present on the node.
+    """
+
+    NOT_SHOWN = ("job_lines",)
+
+    outcomes: tuple[ApplyResult, ...]
+    failing: tuple[FailingAssignment, ...] = ()
+    starting: Mapping[str, int] = field(default_factory=dict)
+    held: tuple[str, ...] = ()
+    running: frozenset[str] = frozenset()
+    works: Mapping[str, int] = field(default_factory=dict)
+    failed_jobs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """The error of each job whose last run failed, by assignment and job."""
+    job_lines: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
+    """The last output lines of each failed job, by (assignment, job)."""
+    unhealthy: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
+    """The containers that were not healthy during this pull, by assignment."""
+    paused: Mapping[str, str] = field(default_factory=dict)
+    """The reason for each assignment that an operator paused or stopped on this node."""
+    stopped: frozenset[str] = frozenset()
+    """The assignments that are stopped as declared."""
+    replaced: frozenset[str] = frozenset()
+    """Assignments whose working version was replaced by an unhealthy one, with no rollback pending."""
+    revertible: frozenset[str] = frozenset()
+    """Unhealthy assignments that will be rolled back unless they recover."""
+    remarks: tuple[str, ...] = ()
+    obstacles: tuple[Condition, ...] = ()
+
+
+def build_summary(
+    newest: FilledDeclaration,
+    chosen: ChosenVersions,
+    outcomes: Mapping[str, ApplyResult],
+    histories: Mapping[str, RunHistory],
+) -> ApplySummary:
+    failing, starting, works = [], {}, {}
+    for id_, history in sorted(histories.items()):
+        new, watch = newest.assignments.get(id_), history.stands
+        bad = history.bad.get(watch.digest if new is None else new.digest)
+        if bad is not None:
+            containers = chosen.runs[id_].spec.containers if id_ in chosen.runs else {}
+            failing.append(
+                FailingAssignment(
+                    assignment=id_,
+                    deploy=bad.deploy,
+                    why=bad.why,
+                    since=bad.since,
+                    rolled_back=id_ in chosen.bundles,
+                    no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
+                    running_tags=tuple(dict.fromkeys(tag_of(each.image) for each in containers.values())),
+                )
+            )
+        if id_ in chosen.held:  # a held version must still confirm rotated secrets
+            new = chosen.filled.assignments.get(id_)
+        if watch.state is AssignmentHealth.STARTING:
+            starting[id_] = watch.since
+        elif watch.state is AssignmentHealth.WORKS and new is not None and new.digest == watch.digest:
+            done = outcomes.get(id_)
+            if done is None or done.result != FAILED:  # after a failed apply, the health is outdated
+                works[id_] = watch.since
+    present = {id_ for id_, each in outcomes.items() if each.result != LEFT} | chosen.filled.untouched
+    present -= chosen.filled.awaiting_data.keys()
+    return ApplySummary(
+        outcomes=tuple(outcomes.values()),
+        failing=tuple(failing),
+        starting=starting,
+        held=tuple(chosen.held),
+        running=frozenset(present),
+        works=works,
+    )
+
+
+def manual_rollback_remarks(
+    chosen: ChosenVersions,
+    earlier: EarlierLookup,
+    histories: Mapping[str, RunHistory],
+    unhealthy: Mapping[str, Collection[HealthSample]],
+    bundle: str,
+) -> Iterator[str]:
+    """Yield a remark for each failing change that will not be rolled back automatically.
+
+    It appears with the first failure, so that nobody waits out the health timeout for a rollback.
+    """
+    for id_ in sorted(unhealthy.keys() & histories.keys()):
+        history, running = histories[id_], chosen.runs[id_]
+        fails = any(
+            each.health.reason not in (Reason.STARTING, *IN_PROGRESS_REASONS) for each in unhealthy[id_]
+        )
+        if history.worked in ("", bundle) or not (fails or has_failed(history)):
+            continue
+        last = earlier(history.worked, id_)
+        if last and last.digest != running.digest and (why := rollback_obstacle(last.spec, running.spec)):
+            yield (
+                f"{id_}: no automatic rollback, because {why}. To roll back, restore a backup if the data "
+                f"has changed; otherwise run `gitmesh rollback {id_} --sync` in your clone"
+            )
+
+
+def _failed_jobs(runtime: Runtime, filled: FilledAssignment) -> Mapping[str, str]:
+    """Return the error of each failed job by name. If the runtime fails, all jobs count as failed."""
+    try:
+        return runtime.failed_jobs(filled)
+    except ContainerError as failed:
+        return dict.fromkeys(filled.jobs, str(failed))
+
+
+def with_runtime_reports(
+    summary: ApplySummary,
+    runtime: Runtime,
+    runs: Mapping[str, FilledAssignment],
+    halted: Collection[FilledAssignment],
+) -> ApplySummary:
+    """Return `summary` with the failed jobs, remarks and obstacles that the runtime reports."""
+    jobs = {id_: found for id_, each in runs.items() if (found := _failed_jobs(runtime, each))}
+    lines, remarks, obstacles = {}, [], []
+    with suppress(ContainerError):
+        lines = {(id_, job): runtime.last_lines(runs[id_], job) for id_ in jobs for job in jobs[id_]}
+        remarks = [f"{id_}: {one}" for id_, each in runs.items() for one in runtime.remarks(each)]
+        obstacles = list(runtime.obstacles([*runs.values(), *halted]))
+    return replace(
+        summary,
+        failed_jobs=jobs,
+        job_lines=lines,
+        remarks=(*summary.remarks, *remarks),
+        obstacles=tuple(obstacles),
+    )

@@ -1,0 +1,123 @@
+"""Choose the version that each assignment runs (G6). Pure.
+
+An assignment normally runs its newest declaration. If that is known to fail, awaits a value or is held by a
+rollout, the assignment runs an earlier declaration or is left unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.core.model.frozen_text import SECRET_PART
+from gitmesh.core.model.health import (
+    rollback_obstacle,
+)
+from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
+from gitmesh.host.node.state import (
+    AppliedAssignment,
+    RunHistory,
+)
+
+EarlierLookup = Callable[[str, str], FilledAssignment | None]
+"""A lookup from (bundle name, assignment id) to the assignment, or None if unavailable. It fills in current
+values, so no old secret returns (G6)."""
+
+
+class ChosenVersions(Struct):
+    """The version chosen for each assignment.
+
+    `filled` is the declaration to apply, and `bundles` names the source of each earlier version. `runs` holds
+    the versions to check for health, and `held` the ids held by a rollout.
+    """
+
+    filled: FilledDeclaration
+    held: list[str] = field(default_factory=list)
+    bundles: dict[str, str] = field(default_factory=dict)
+    runs: dict[str, FilledAssignment] = field(default_factory=dict)
+    no_rollback_reasons: dict[str, str] = field(default_factory=dict)
+
+
+def choose_versions(
+    newest: FilledDeclaration,
+    earlier: EarlierLookup,
+    applied: Mapping[str, AppliedAssignment],
+    *,
+    histories: Mapping[str, RunHistory],
+    on_hold: Collection[str],
+    bundle: str,
+) -> ChosenVersions:
+    """Choose whether each assignment runs its newest version, runs an earlier one or is left unchanged."""
+    chosen = ChosenVersions(newest)
+    assignments, alone = dict(newest.assignments), set(newest.untouched)
+    resting = {id_: why_ for id_, why_ in newest.awaiting_data.items() if id_ not in on_hold}
+    for id_ in sorted((newest.declared & applied.keys()) - resting.keys() - newest.untouched):
+        new, was, history = newest.assignments.get(id_), applied[id_], histories.get(id_)
+        name = _fallback_bundle(new, was, history, id_ in on_hold)
+        if name is None:
+            continue
+        previous = None if name in ("", bundle) else earlier(name, id_)
+        if new is not None and history is not None and new.digest in history.bad:
+            chosen.no_rollback_reasons[id_] = _no_rollback_reason(previous, new, history, bundle)
+        elif new is not None and (previous is None or previous.digest != new.digest):
+            if previous is None and _has_rotated_secret(new, was):
+                continue  # only the new version can receive the secret, and a rotation never waits
+            chosen.held.append(id_)
+        failure = history.bad.get(previous.digest) if history and previous else None
+        if previous is None or chosen.no_rollback_reasons.get(id_) or (failure and failure.rejected):
+            assignments.pop(id_, None)
+            alone.add(id_)
+            for each in (new, previous, None if was.bundle in ("", bundle) else earlier(was.bundle, id_)):
+                if each is not None and each.digest == was.digest:
+                    chosen.runs[id_] = each
+        elif new is None or previous.digest != new.digest:
+            assignments[id_] = previous
+            chosen.bundles[id_] = name
+    chosen.runs |= assignments
+    chosen.filled = replace(
+        newest, assignments=assignments, untouched=frozenset(alone), awaiting_data=resting
+    )
+    return chosen
+
+
+def _has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
+    running = {part: mark for e in was.containers.values() for part, mark in {**e.frame, **e.content}.items()}
+    wanted = (item for e in new.containers.values() for item in {**e.marks.frame, **e.marks.content}.items())
+    return any(part.startswith(SECRET_PART) and running.get(part, mark) != mark for part, mark in wanted)
+
+
+def _fallback_bundle(
+    new: FilledAssignment | None, was: AppliedAssignment, history: RunHistory | None, on_hold: bool
+) -> str | None:
+    """Return the name of the bundle to run instead of the newest, or None to run the newest."""
+    if new is None:
+        return was.bundle
+    if history is not None and new.digest in history.bad:
+        still_serves = history.bad[new.digest].rejected and was.digest not in history.bad
+        return was.bundle if still_serves else history.worked
+    return was.bundle if on_hold and was.bundle and new.digest != was.digest else None
+
+
+def _no_rollback_reason(
+    previous: FilledAssignment | None, new: FilledAssignment, history: RunHistory, bundle: str
+) -> str:
+    """Return why `new` cannot be rolled back to `previous`, or an empty string if it can."""
+    is_rejected = new.digest in history.bad and history.bad[new.digest].rejected
+    if is_rejected and previous is not None and previous.digest not in history.bad:
+        return ""  # the previous version never stopped
+    if history.worked in ("", bundle) or (previous is not None and previous.digest == new.digest):
+        return "there is no earlier working version"
+    if previous is None:
+        return "the last working version is no longer available"
+    if previous.digest in history.bad:
+        return "the last working version also fails"
+    return rollback_obstacle(previous.spec, new.spec) or ""
+
+
+def can_roll_back(
+    running: FilledAssignment, history: RunHistory, earlier: EarlierLookup, bundle: str
+) -> bool:
+    previous = None if history.worked in ("", bundle) else earlier(history.worked, running.id)
+    return not _no_rollback_reason(previous, running, history, bundle)
