@@ -56,6 +56,8 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.IPV6_UNAVAILABLE: (_DOCTOR,),
     Reason.TUNNEL_SILENT: (Hint("wg show gitmesh", "{node}"),),
     Reason.ADDRESS_MISSING: (Hint("ip -brief address", "{node}", as_root=False),),
+    Reason.AWAITS_RELEASE: (_LOGS,),
+    Reason.RELEASE_FAILED: (_LOGS,),
     Reason.AWAITS_JOB: (_LOGS,),
     Reason.IMAGE_UNAVAILABLE: (Hint("gitmesh image pin {module}", remark="if the digest is wrong"),),
     Reason.PORT_TAKEN: (Hint("ss -tulpn", "{node}"),),

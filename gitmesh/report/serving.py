@@ -31,10 +31,16 @@ _DOWN = {
     *(Reason.STARTING, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.AWAITS_JOB),
     *(Reason.PORT_TAKEN, Reason.PORT_BLOCKED, Reason.BACKEND_DOWN, Reason.ADDRESS_MISSING),
 }
-_NOT_STARTED = {Reason.IMAGE_UNAVAILABLE, Reason.AWAITS_IMAGE, Reason.AWAITS_BACKUP, Reason.VALUE_WITHHELD}
+_NOT_STARTED = {
+    Reason.AWAITS_RELEASE,
+    Reason.IMAGE_UNAVAILABLE,
+    Reason.AWAITS_IMAGE,
+    Reason.AWAITS_BACKUP,
+    Reason.VALUE_WITHHELD,
+}
 _RUNNING = {
     *(Reason.ROLLED_BACK, Reason.AWAITS_ROLLOUT, Reason.JOB_FAILED, Reason.AWAITS_CERTIFICATE),
-    *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE, *BACKUP_REASONS),
+    *(Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE, Reason.RELEASE_FAILED, *BACKUP_REASONS),
 }
 """Reasons that cast no doubt on the service's own containers."""
 
@@ -58,7 +64,8 @@ def _serving(state: str, reasons: set[Reason]) -> Serving:
         return Serving.UNCHANGED
     if reasons - _RUNNING or state in (PAUSED, STALE, BEHIND, UNKNOWN):
         return Serving.UNKNOWN
-    return Serving.PREVIOUS if state in (ROLLED_BACK, HELD) else Serving.CURRENT
+    is_previous = state in (ROLLED_BACK, HELD) or Reason.RELEASE_FAILED in reasons
+    return Serving.PREVIOUS if is_previous else Serving.CURRENT
 
 
 def serving_lines(status: MeshStatus) -> Iterator[str]:

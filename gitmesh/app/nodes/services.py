@@ -36,6 +36,7 @@ def _select_containers(container: str | None, id_: str, names: Sequence[str]) ->
 def service_journal_matches(root: Path, name: str, container: str | None) -> list[str]:
     """Return the journalctl arguments that select a service's containers and jobs, or only `container`."""
     from gitmesh.host.runtimes.base import job_unit_name
+    from gitmesh.host.runtimes.job_units import release_unit_name
     from gitmesh.host.runtimes.last_run import journal_matches
     from gitmesh.host.runtimes.units import MeshOwner
 
@@ -44,6 +45,8 @@ def service_journal_matches(root: Path, name: str, container: str | None) -> lis
     spec, owned = declaration.assignments[id_], MeshOwner(declaration.mesh, declaration.name)
     names = _select_containers(container, id_, [*spec.containers, *spec.jobs])
     units = [owned.unit(id_, each if each in spec.containers else job_unit_name(each)) for each in names]
+    releases = [each for each in names if each in spec.jobs and spec.jobs[each].schedule == "release"]
+    units += [owned.unit(id_, release_unit_name(each)) for each in releases]
     return list(journal_matches(units))
 
 

@@ -66,7 +66,7 @@ from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
 from gitmesh.core.model.remotes import RemotesSpec, key_roles
 from gitmesh.core.model.route import SERVICE_STOPPED
-from gitmesh.core.model.schedule import in_zone
+from gitmesh.core.model.schedule import RELEASE, in_zone
 from gitmesh.core.model.wireguard import WireGuardSpec, port_of
 from gitmesh.core.resolve.bindings import (
     Binding,
@@ -250,12 +250,14 @@ def _build_assignment_spec(
     mesh, module = resolution.mesh, configured_module(resolution.mesh, assignment)
     builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
     containers = {name: builder.container(each) for name, each in module.containers.items()}
+    entry = resolution.record.of(assignment.id)
     jobs = {
         name: JobSpec(
             in_zone(each.schedule, mesh.timezone) if can_read(resolution.formats, V0_2) else each.schedule,
             each.where,
             each.container,
             builder.container(each.spec),
+            generation=sum(entry.begun.values()) if each.schedule == RELEASE else 0,
         )
         for name, each in module.jobs.items()
     }
@@ -265,7 +267,6 @@ def _build_assignment_spec(
         for each in used_requirements(mesh, assignment)
         if (assignment.id, each.name) in resolution.bindings
     ]
-    entry = resolution.record.of(assignment.id)
     return AssignmentSpec(
         as_=identity_of(assignment, None),
         directories=_build_directory_specs(

@@ -51,6 +51,14 @@ def check_containers(checker: ModuleChecker) -> None:
 
 
 def _check_schedule(checker: ModuleChecker, job: Job) -> None:
+    if job.schedule == schedule.RELEASE and job.where != "like":
+        checker.refuse(
+            Code.SCHEMA,
+            f"jobs.{job.name}",
+            f"a release job runs in its own container before the update, so it cannot use `{job.where}`",
+            job.at.child(job.where),
+            Fix("use `like: CONTAINER` or `image`, with a `command`"),
+        )
     problem = schedule.schedule_problem(job.schedule)
     if problem is not None:
         fix = fill_fix(

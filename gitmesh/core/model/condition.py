@@ -62,6 +62,7 @@ class Reason(StrEnum):
     IMAGE_UNAVAILABLE = "image-unavailable"
     PORT_TAKEN = "port-taken"
     VALUE_WITHHELD = "value-withheld"
+    RELEASE_FAILED = "release-job-failed"
     ROLLED_BACK = "rolled-back"
     APPLY_FAILED = "apply-failed"
     START_FAILED = "start-failed"
@@ -78,6 +79,7 @@ class Reason(StrEnum):
     AWAITS_TAKE_OVER = "awaits-take-over"
     AWAITS_IMAGE = "awaits-image"
     AWAITS_BACKUP = "awaits-backup"
+    AWAITS_RELEASE = "awaits-release-job"
     AWAITS_JOB = "awaits-job"
     AWAITS_BACKEND = "awaits-backend"
     AWAITS_CERTIFICATE = "awaits-certificate"
@@ -134,6 +136,7 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_APPROVAL: (3 * 86400, Severity.OVERDUE),  # a weekend
     Reason.AWAITS_TAKE_OVER: (3 * 86400, Severity.OVERDUE),
     # The mesh's configuration sets the deadlines of these reasons.
+    Reason.AWAITS_RELEASE: (None, Severity.WAITING),
     Reason.STARTING: (None, Severity.WAITING),
     Reason.AWAITS_ROLLOUT: (None, Severity.WAITING),
 }

@@ -229,6 +229,8 @@ class JobSpec(Struct, frozen=True):
     where: str
     container: str | None
     spec: ContainerSpec
+    generation: int = 0
+    """For a release job, how often a commit has given the service fresh data."""
 
 
 class DirectorySpec(Struct, frozen=True):

@@ -32,6 +32,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.core.model.paths import innermost_folder
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
+from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.plan.compare import (
     ContainerAction,
     changed_keys,
@@ -471,6 +472,9 @@ def _job_steps(change: _NodeChange, before: AssignmentSpec, after: AssignmentSpe
         else:
             own = changed_keys(replace(old, spec=new.spec), new)
             why = (*own, *_compare_containers(change, old.spec, new.spec)[1])
+            is_release = (old.spec.image, old.spec.command) != (new.spec.image, new.spec.command)
+            if new.schedule == RELEASE and (own or is_release):
+                why = (*why, "runs before the update, unless this release has run before")
             if why:
                 yield Step(Verb.CHANGE_JOB, name, why)
 

@@ -130,6 +130,8 @@ class FilledAssignment(Struct, frozen=True):
     containers: Mapping[str, FilledContainer]
     jobs: Mapping[str, FilledJob]
     digest: str
+    only: frozenset[str] | None = None
+    """If set, the only containers that may run, because the others wait for release jobs."""
 
 
 class FilledDeclaration(Struct, frozen=True):

@@ -58,12 +58,24 @@ def stop_container(unit: str) -> None:
 
 
 def remove_disposable_containers(root: Path, assignment: str = "") -> None:
-    """End the `exec --new` commands of one assignment, or by default of all. Raises `ContainerError`."""
+    """End the `exec --new` commands and release jobs of one assignment, or of all. Raises `ContainerError`."""
     if not has_systemd(root) or not os.access("/usr/bin/podman", os.X_OK):
         return
+    for verb in ("stop", "reset-failed"):  # an interrupted job has not failed
+        run("systemctl", verb, _release_services(assignment))
     label = f"{DISPOSABLE_LABEL}={assignment}" if assignment else DISPOSABLE_LABEL
     for container in podman("ps", "--all", "--quiet", f"--filter=label={label}").split():
         podman("rm", "--force", "--ignore", "--volumes", container)
+
+
+def runs_release_job(root: Path, assignment: str) -> bool:
+    """Raises `ContainerError`."""
+    query = ("list-units", "--no-legend", "--state=activating", _release_services(assignment))
+    return has_systemd(root) and bool(systemctl(*query).strip())
+
+
+def _release_services(assignment: str) -> str:
+    return f"*.{assignment.partition('@')[0] or '*'}.*.release-job.service"
 
 
 def await_start(unit: str) -> None:

@@ -40,7 +40,7 @@ from gitmesh.host.fill.result import FilledDirectory
 from gitmesh.host.node.data_lock import data_lock, is_fenced
 from gitmesh.host.node.home import HOME, BusyError
 from gitmesh.host.node.markers import folder_of, marker_in
-from gitmesh.host.node.programs import ContainerError, has_systemd
+from gitmesh.host.node.programs import ContainerError, has_systemd, runs_release_job
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
@@ -168,6 +168,8 @@ class ApplicationBackup(BackupJob):
         if manual:
             reason, self.state.next_pause = "manual", 0
         with without_pulls(self._node):
+            if runs_release_job(self.root.path, self.name):  # its locks would block the dump
+                raise BusyError("its release job is running")
             request = self._request(now, "upgrade" if upgrade else reason)
         for spec, _ in request.databases.values() if self.in_containers else ():
             if spec.image:

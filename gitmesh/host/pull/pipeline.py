@@ -20,6 +20,7 @@ from gitmesh.host.node.home import BACKUPS, HOME, apply_lock
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd
+from gitmesh.host.node.release_ledger import forget_job_failures
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.providers.observation import CHECKED_CONSUMERS
 from gitmesh.host.pull.connection import keep_connected
@@ -90,6 +91,7 @@ def _pull_locked(
             clean_up_upgrade(root)  # clean up an interrupted upgrade
         if retry:
             forget_failures(StateStore(root), now)
+            forget_job_failures(root)
             for shortcut in (GLANCE_FILE, CHECKED_CONSUMERS, IDLE_RUN, SETTLED_NODES):
                 root.remove(shortcut)
         if take_over:

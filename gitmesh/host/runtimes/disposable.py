@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
-from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.markers import expectations
 from gitmesh.host.node.programs import DISPOSABLE_LABEL, ContainerError, last_line, podman, run
 from gitmesh.host.runtimes import start_guard, subnets
-from gitmesh.host.runtimes.base import FILES, SECRETS, RuntimeFile, container_files, hosts_path, text_file
+from gitmesh.host.runtimes.base import FILES, SECRETS, container_files, hosts_path, text_file
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.podman import hosts_text
 from gitmesh.host.runtimes.run_options import build_run_options
@@ -43,11 +43,7 @@ def disposable_container(
     container = replace(original, spec=replace(original.spec, health=None))
     _check_directories(owner, filled, name)
     if not container.spec.in_host_network:
-        _ensure_network(root, owner, declaration, filled.id)
-
-    files = container_files(replace(filled, containers={unit: container}, jobs={}))
-    hosts = hosts_text({**filled.spec.hosts, **declaration.addresses}, container.spec.in_host_network)
-    files[hosts_path(filled.id, unit)] = text_file(hosts, unit)
+        ensure_network(root, owner, declaration, filled.id)
 
     networks, volume = (owner.unit(filled.id),), partial(volume_name, owner, filled.id)
     service = build_run_options(filled.id, unit, container, networks, volume)
@@ -63,11 +59,11 @@ def disposable_container(
     for number in (signal.SIGHUP, signal.SIGTERM):  # also clean up after a lost connection
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     with ExitStack() as cleanup:
-        cleanup.callback(_remove_files, root, filled.id, unit)
+        cleanup.callback(remove_files, root, filled.id, unit)
         cleanup.callback(run, "podman", "rm", "--force", "--ignore", "--volumes", owner.unit(filled.id, unit))
         for number in (signal.SIGHUP, signal.SIGTERM, signal.SIGINT):
             cleanup.callback(signal.signal, number, signal.SIG_IGN)
-        _write_files(root, files)
+        write_files(root, declaration, filled, unit, container)
         yield ["--rm", *(f"--{option}={value}" for option, value in options), service.image]
 
 
@@ -80,7 +76,7 @@ def _check_directories(owner: MeshOwner, filled: FilledAssignment, name: str) ->
             raise ContainerError(last_line(checked.stdout + checked.stderr).removeprefix("Error: "))
 
 
-def _ensure_network(root: RootDir, owner: MeshOwner, declaration: Declaration, assignment: str) -> None:
+def ensure_network(root: RootDir, owner: MeshOwner, declaration: Declaration, assignment: str) -> None:
     """Create the network of a stopped service, which reuses it when it resumes."""
     network, labels = owner.unit(assignment), [f"--{key}={value}" for key, value in owner.labels(assignment)]
     if not _network_exists(network):
@@ -96,13 +92,19 @@ def _network_exists(network: str) -> bool:
     return run("podman", "network", "exists", network).returncode == 0
 
 
-def _write_files(root: RootDir, files: Mapping[str, RuntimeFile]) -> None:
+def write_files(
+    root: RootDir, declaration: Declaration, filled: FilledAssignment, unit: str, container: FilledContainer
+) -> None:
+    """Write the files of a temporary `container` under the name `unit`."""
+    files = container_files(replace(filled, containers={unit: container}, jobs={}))
+    hosts = hosts_text({**filled.spec.hosts, **declaration.addresses}, container.spec.in_host_network)
+    files[hosts_path(filled.id, unit)] = text_file(hosts, unit)
     root.make_directory(SECRETS, 0o700)
     for path, file in files.items():
         root.write(path, file.content, file.mode, file.owner)
 
 
-def _remove_files(root: RootDir, assignment: str, unit: str) -> None:
+def remove_files(root: RootDir, assignment: str, unit: str) -> None:
     for folder in (f"{FILES}/{assignment}", f"{SECRETS}/{assignment}"):
         root.remove_tree(f"{folder}/{unit}")
         for name in root.entries(folder):

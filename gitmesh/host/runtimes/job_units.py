@@ -13,8 +13,8 @@ import re
 from collections.abc import Iterator
 
 from gitmesh.core.model.controller_job import is_controller
-from gitmesh.core.model.schedule import job_timeout
-from gitmesh.host.fill.result import FilledAssignment, FilledJob
+from gitmesh.core.model.schedule import RELEASE, job_timeout
+from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledJob
 from gitmesh.host.runtimes import job_condition, job_results
 from gitmesh.host.runtimes.base import file_path, job_unit_name
 from gitmesh.host.runtimes.container_exec import STARTED_BY
@@ -46,6 +46,8 @@ from gitmesh.host.runtimes.units import (
 def job_files(owner: MeshOwner, filled: FilledAssignment) -> Iterator[tuple[str, str, str]]:
     """Yield (root-relative path, text, job unit name) for each job's service and timer."""
     for name, job in filled.jobs.items():
+        if job.spec.schedule == RELEASE:
+            continue  # its service exists only while it runs
         unit = job_unit_name(name)
         path = f"{UNITS}/{owner.unit(filled.id, unit)}"
         yield f"{path}.service", _job_service_text(owner, filled, name, job), unit
@@ -95,7 +97,35 @@ def _job_service_text(owner: MeshOwner, filled: FilledAssignment, name: str, job
             unit += requires_lines(resource_units(owner, filled.id, job.container))
             before = start_dependencies(filled, job.container)
             unit += ordering_lines(owner.service(filled.id, each) for each in before)
-            service += _container_job_lines(owner, filled.id, name, job)
+            service += _container_job_lines(owner, filled.id, name, job_unit_name(name), job.container)
+    return unit_text({"Unit": unit, "Service": service})
+
+
+def release_unit_name(job: str) -> str:
+    """Return a release job's unit name. The serving version may have an init job of the same name."""
+    return f"{job}.release-job"
+
+
+def release_service_text(
+    owner: MeshOwner, assignment: str, name: str, container: FilledContainer, success_file: str
+) -> str:
+    """Return the service of a release job, which creates `success_file` unless it fails or is stopped."""
+    places = mounted_host_paths(container)
+    guarded = owner.guarded_directories(assignment, places)
+    unit = [*description_lines(f"release job {name} of {assignment}"), *mount_guard_lines(places, guarded)]
+    service = [
+        ("Type", "oneshot"),
+        ("SyslogIdentifier", "%N"),
+        ("TimeoutStartSec", job_timeout(RELEASE, container.spec.plain)),
+        ("TimeoutStopSec", "20"),
+        # Unlike a skipped start, a failed one is reported.
+        *(
+            ("ExecStartPre" if key == "ExecCondition" else key, line)
+            for key, line in start_condition_lines(guarded)
+        ),
+        *_container_job_lines(owner, assignment, name, release_unit_name(name), container),
+        ("ExecStartPost", f"/usr/bin/install -D -m 644 /dev/null {success_file}"),
+    ]
     return unit_text({"Unit": unit, "Service": service})
 
 
@@ -144,15 +174,12 @@ def _exec_command(container: str, unit: str, job: FilledJob) -> str:
 
 
 def _container_job_lines(
-    owner: MeshOwner, assignment: str, name: str, job: FilledJob
+    owner: MeshOwner, assignment: str, name: str, unit: str, container: FilledContainer
 ) -> Iterator[tuple[str, str]]:
     """Yield the service lines that run a job in a temporary container and log to the journal."""
-    unit = job_unit_name(name)
-    networks = tuple(
-        each.name for each in resource_units(owner, assignment, job.container) if each.is_network
-    )
+    networks = tuple(each.name for each in resource_units(owner, assignment, container) if each.is_network)
     options = build_run_options(
-        assignment, unit, job.container, networks, lambda at: volume_name(owner, assignment, at)
+        assignment, unit, container, networks, lambda at: volume_name(owner, assignment, at)
     )
     labels = owner.labels(assignment, job=name)
     container_name = owner.unit(assignment, unit)

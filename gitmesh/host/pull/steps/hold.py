@@ -29,6 +29,7 @@ from gitmesh.host.data.journal import (
 )
 from gitmesh.host.node.pause import paused_assignments
 from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.release_ledger import record_restore
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.transfer_reports import TransferObstacle, fetch_progress
@@ -46,6 +47,8 @@ def hold(node: LocalNode, admitted: AdmitResult) -> AdmitResult:
     for id_, journal in reversed(load_journals(node.root).items()):
         if journal.progress.phase is TransferPhase.DONE:
             retire_writers(node.root, journal.transfer, journal.writers)
+            if journal.transfer.has_source(Storage.POINT) and journal.transfer.leader == node.name:
+                record_restore(node.root, journal.transfer.assignment, f"{id_} {journal.started}")
             # A moved provider's consumers have nothing to apply until their new logins arrive.
             held.update({each.assignment for each in filled.waiting}.intersection(journal.transfer.holds))
         elif not journal.is_finished:
