@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from pathlib import PurePath
 
 import msgspec
 from msgspec import Struct
@@ -120,6 +121,18 @@ def divide(entries: Iterable[SnapshotEntry], snapshot: str, path: str, limit: in
         if pattern_bytes > _MAX_PATTERN_BYTES or len(batch_of) > _MAX_LINKED_FILES:
             return [single_batch(snapshot, path)]
     return batches
+
+
+def range_exclusions(start: str, end: str | None, folder: str) -> list[str]:
+    """Return the --exclude patterns for the paths in `folder` from `start` until just before `end`."""
+    patterns = _patterns_from(start, folder)
+    if end is None:
+        return patterns
+    for parent in reversed(PurePath(end).parents):
+        if not PurePath(start).is_relative_to(parent):  # restic would not enter an excluded folder
+            pattern = _listed_pattern(str(parent))
+            patterns += (f"!{pattern}", f"{pattern}/*")
+    return patterns + [f"!{each}" for each in _patterns_from(end, folder)]
 
 
 def _patterns_from(start: str, folder: str) -> list[str]:

@@ -1,7 +1,7 @@
 """Save an application's directories: the folders marked `backup-live` by themselves, and the rest together.
 
-Only restic reads the marked folders. The rest is also walked here, which is faster than starting restic and
-shows whether a pause has anything to save.
+The pause never touches the marked folders. It walks the rest here, which is faster than starting restic and
+shows whether there is anything to save.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from pathlib import Path
 from stat import S_ISREG
 
 from gitmesh.core.model.backup import PartSize
+from gitmesh.host.backup.checkpoints import save_in_steps
 from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.points import PART_TAG, walk
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved, literal_pattern
@@ -53,13 +54,16 @@ class SourceDirectory:
         return [f"--exclude={literal_pattern(prefix + self.path)}/{each}" for each in self._exclude]
 
     def save_live(self, repository: Repository) -> Saved:
-        arguments = (f"--tag={PART_TAG}", *self.exclude_options(), "--", *sorted(self.live))
-        return repository.backup(*arguments, allow_vanished=True)
+        folders, excludes = sorted(self.live), self.exclude_options()
+        return save_in_steps(repository, PART_TAG, excludes, folders, lambda: self._entries_below(folders))
 
     def unmarked_entries(self) -> Iterator[tuple[str, os.stat_result]]:
         """Yield the directory itself and everything in it that is neither marked nor excluded."""
         yield self.path, os.lstat(self.path)
-        for entry in walk([Path(self.path)], lambda at: at in self.live or bool(self._excluded.match(at))):
+        yield from self._entries_below([self.path])
+
+    def _entries_below(self, folders: Iterable[str]) -> Iterator[tuple[str, os.stat_result]]:
+        for entry in walk(map(Path, folders), lambda at: at in self.live or bool(self._excluded.match(at))):
             with suppress(FileNotFoundError, NotADirectoryError):  # deleted meanwhile
                 yield entry.path, entry.stat(follow_symlinks=False)
 
@@ -81,10 +85,11 @@ class UnmarkedFiles:
         self.scanned = scanned
         if not self.directories:
             return
+        folders = [each.path for each in self.directories]
         for _ in range(2):
             started = int(time.time())
             # After a sync, the next write to a memory-mapped file updates its modification time.
-            run("sync", "--file-system", *(each.path for each in self.directories))
+            run("sync", "--file-system", *folders)
             has_changes = self._mark_changes()
             self.scanned = started
             on_scan(started)
@@ -92,7 +97,7 @@ class UnmarkedFiles:
             # pause. Files that rarely change, such as program code, need neither.
             if has_changes and self._has_live_data and self._start_copy():
                 break
-            self._saved = self._repository.backup(*self._arguments(), allow_vanished=True)
+            self._saved = save_in_steps(self._repository, "files", self._excludes(), folders, self._entries)
             if time.time() - started < _CATCH_UP_SECONDS:
                 break
 
@@ -117,11 +122,14 @@ class UnmarkedFiles:
         return self._saved
 
     def _arguments(self) -> list[str]:
-        options = ["--tag=files"]
+        return ["--tag=files", *self._excludes(), "--", *(each.path for each in self.directories)]
+
+    def _excludes(self) -> list[str]:
+        options = []
         for each in self.directories:
             options += each.exclude_options()
             options += (f"--exclude={literal_pattern(folder)}" for folder in each.live)
-        return [*options, "--", *(each.path for each in self.directories)]
+        return options
 
     def _entries(self) -> Iterator[tuple[str, os.stat_result]]:
         """Yield all entries, and update `sizes`. restic measures only whole snapshots."""
