@@ -306,4 +306,5 @@ def _as_text(database: Database, restored: Restored) -> str:
             "if the service is running, restart it to clear cached data: gitmesh restart "
             f"{database.to.rpartition('.')[0]}",
         )
+    lines.append(f"if it has release jobs, run: gitmesh restart {assignment_of(database.to)} --restored")
     return "\n".join(map(safe, lines))

@@ -13,6 +13,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
+from gitmesh.host.apply.due_jobs import startable_part
 from gitmesh.host.apply.order import container_order
 from gitmesh.host.apply.placement import (
     Placement,
@@ -38,6 +39,7 @@ from gitmesh.host.node.state import (
     StateStore,
 )
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
+from gitmesh.host.runtimes.units import is_volume_unit
 
 
 class AssignmentUpdate:
@@ -51,6 +53,9 @@ class AssignmentUpdate:
         before: AppliedAssignment | None,
         now: int,
     ) -> None:
+        self._whole = filled
+        """The version including the containers that wait for release jobs, which are only prepared."""
+        filled = startable_part(filled)
         self.id = filled.id
         self.needs: Collection[str] = filled.spec.needs
         self.to_start = container_order(filled)
@@ -60,8 +65,12 @@ class AssignmentUpdate:
         self._known = before is not None
         self._before = before or AppliedAssignment(APPLIED)
         self._placement = Placement()
-        self._directories = directories_of(root, runtime, filled, now)
+        self._directories = directories_of(root, runtime, self._whole, now)
         self._items: dict[str, RuntimeFile] = container_files(filled) | dict(runtime.items(filled))
+        if filled.only is not None:  # a volume is deleted with its unit
+            self._items |= {
+                path: item for path, item in runtime.items(self._whole).items() if is_volume_unit(path)
+            }
         self._observed: dict[str, str] = {}
         self._was_observed = self._try(
             "its containers", lambda: self._observed.update(runtime.observe(self.id))
@@ -91,7 +100,7 @@ class AssignmentUpdate:
             self.held = not self._try("jobs", partial(self._runtime.fetch_for_jobs, self._filled))
         was_applied = self._before.digest or self._before.bundle  # a held run clears the digest
         if was_applied and not self.held:
-            self.held = not self._try("its data", partial(require_restore_point, self._root, self._filled))
+            self.held = not self._try("its data", partial(require_restore_point, self._root, self._whole))
         # Ask for the old version to be stopped only after the new image is available.
         self.held = self.held or awaits_upgrade(
             self._directories, self._before, self._placement, has_containers
@@ -104,9 +113,9 @@ class AssignmentUpdate:
 
     def _prepare(self, action: Callable[[FilledAssignment, str], None]) -> None:
         """Run `action` for each new or changed container, and set `held` if any call fails."""
-        for name, container in self._filled.containers.items():
+        for name, container in self._whole.containers.items():
             if self._was_observed and self._observed.get(name) != container.identity:
-                ready = self._try(container_subject(name), partial(action, self._filled, name))
+                ready = self._try(container_subject(name), partial(action, self._whole, name))
                 self.held = self.held or not ready
 
     def detect_drift(self, booted: bool) -> None:

@@ -30,6 +30,7 @@ from gitmesh.host.apply.history import (
     update_histories,
 )
 from gitmesh.host.apply.overrides import exclude_paused, manual_overrides, with_due_stops
+from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.summary import (
     ApplySummary,
@@ -60,13 +61,14 @@ def converge(
     paused: Mapping[str, str] | None = None,
     clock: Callable[[], int] | None = None,
     reaches_providers: Callable[[AssignmentSpec], bool] = lambda _: True,
+    releases: ReleaseJobs | None = None,
 ) -> ApplySummary:
     """Apply `newest` from the named `bundle`, check health, and immediately roll back failures.
 
     Assignments `on_hold` keep their previous version, and `paused` ones (id to reason) are left unchanged.
     `now` is the start of the pull; health checks use `clock`, because fetching images can take an hour.
     A change is not judged while a provider is unhealthy here, or `reaches_providers` returns False.
-    Raises the same errors as `apply`.
+    Without `releases`, no version waits for its release jobs. Raises the same errors as `apply`.
     """
     state = StateStore(root)
     histories = {id_: clamp_to_now(now, each) for id_, each in state.run_histories().items()}
@@ -84,17 +86,19 @@ def converge(
     histories |= promote_outgoing_versions(newest, state.applied().assignments, histories, bundle)
     histories |= forget_versions_before_upgrades(newest, state.applied().assignments, histories, earlier)
     outcomes: dict[str, ApplyResult] = {}
-    failed: set[str] | None = None
-    while failed is None or failed:
+    undecided: set[str] | None = None
+    while undecided is None or undecided:
         chosen = choose_versions(
             newest, earlier, state.applied().assignments, histories=histories, on_hold=on_hold, bundle=bundle
         )
+        if releases:
+            releases.hold_back(chosen, earlier, bundle)
         results = apply(root, chosen.filled, runtime, now=now, bundle=bundle, earlier=chosen.bundles)
-        for id_ in (failed or set()) & outcomes.keys():
+        for id_ in (undecided or set()) & outcomes.keys():
             if outcomes[id_].rejected:
                 del outcomes[id_]
         for done in results:
-            if failed is None or done.assignment in failed or done.rejected:
+            if undecided is None or done.assignment in undecided or done.rejected:
                 outcomes[done.assignment] = done
         samples = sample_health(runtime, chosen.runs, outcomes)
         seen = now if clock is None else clock()
@@ -119,11 +123,13 @@ def converge(
         for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
             if histories[id_].stands.state is AssignmentHealth.WORKS and not is_start_blocked(samples[id_]):
                 _follow_up(root, runtime, chosen.runs[id_], now)
-        failed = rejected.keys() | {
+        undecided = rejected.keys() | {
             id_ for id_, each in histories.items() if has_failed(each) and not has_failed(before.get(id_))
         }
+        if releases and not undecided:
+            undecided = releases.advance(outcomes, down)
     with suppress(OSError):  # the next pull detects a full or broken disk again
-        allow_commands(root, (why_ for each in outcomes.values() for why_ in each.failed.values()))
+        allow_commands(root, (why_ for each in outcomes.values() for why_ in each.undecided.values()))
     for id_ in chosen.runs.keys() & chosen.filled.untouched & chosen.no_rollback_reasons.keys():
         with suppress(ContainerError):
             runtime.keep_trying(chosen.runs[id_])
@@ -134,6 +140,8 @@ def converge(
         stopped=frozenset(newest.stopped),
         unhealthy=unhealthy,
         paused=paused,
+        releases=releases.conditions if releases else {},
+        with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
         replaced=frozenset(
             id_
             for id_, each in histories.items()

@@ -151,7 +151,7 @@ def record_rejections(
     """Return updated histories for the assignments whose update failed before it replaced anything."""
     found = {}
     for result in results:
-        if result.rejected:
+        if result.rejected and result.assignment in chosen.runs:
             id_ = result.assignment
             history = histories.get(id_, RunHistory(HealthWatch("", AssignmentHealth.STARTING, now)))
             deploy = _deploy_number(chosen.bundles.get(id_, bundle))

@@ -51,7 +51,7 @@ class ApplySummary(PartialStruct, frozen=True):
     rollout, and `running` lists those present on the node.
     """
 
-    NOT_SHOWN = ("job_lines",)
+    NOT_SHOWN = ("job_lines", "releases")
 
     outcomes: tuple[ApplyResult, ...]
     failing: tuple[FailingAssignment, ...] = ()
@@ -73,6 +73,10 @@ class ApplySummary(PartialStruct, frozen=True):
     """Assignments whose working version was replaced by an unhealthy one, with no rollback pending."""
     revertible: frozenset[str] = frozenset()
     """Unhealthy assignments that will be rolled back unless they recover."""
+    releases: Mapping[str, Condition] = field(default_factory=dict)
+    """The state of each assignment whose release jobs have not succeeded yet."""
+    with_old_secrets: frozenset[str] = frozenset()
+    """Assignments whose release job still runs with earlier secrets."""
     remarks: tuple[str, ...] = ()
     obstacles: tuple[Condition, ...] = ()
 

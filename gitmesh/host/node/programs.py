@@ -58,7 +58,7 @@ def stop_container(unit: str) -> None:
 
 
 def remove_disposable_containers(root: Path, assignment: str = "") -> None:
-    """End the `exec --new` commands and release jobs of one assignment, or of all. Raises `ContainerError`."""
+    """End the `exec --new` commands and release jobs of one assignment or all. Raises `ContainerError`."""
     if not has_systemd(root) or not os.access("/usr/bin/podman", os.X_OK):
         return
     for verb in ("stop", "reset-failed"):  # an interrupted job has not failed

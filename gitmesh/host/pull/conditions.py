@@ -98,6 +98,9 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
         found = (_health_condition(id_, each, summary, timed_out=id_ in timed_out) for each in samples)
         yield from (PullFinding(each) for each in found if (id_, each.reason) not in covered)
     yield from jobs
+    for id_, condition in summary.releases.items():
+        is_wait = condition.reason in (Reason.AWAITS_RELEASE, Reason.AWAITS_BACKEND)
+        yield PullFinding(condition, wait=Dependency(id_, "a release job", "its update") if is_wait else None)
     for id_, why in summary.paused.items():
         yield PullFinding(Condition(id_, Reason.ASSIGNMENT_PAUSED, PAUSE_PREFIX + why))
     yield from map(PullFinding, summary.obstacles)

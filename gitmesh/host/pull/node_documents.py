@@ -135,7 +135,7 @@ def is_report_unchanged(before: Json, report: Json) -> bool:
 
 def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullResult) -> Json:
     failed = any(each.result == FAILED for each in result.outcomes) or any(
-        each.reason is Reason.ROLLED_BACK for each in result.conditions
+        each.reason in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED) for each in result.conditions
     )
     return {
         "deploy_seq": newest.deploy.seq,

@@ -102,4 +102,6 @@ def assignment_notes(
     yield from (drifted[id_] for id_ in sorted(drifted))
     if rollout is not None:
         why = "until the change is healthy in the earlier rollout stages"
-        yield from (AssignmentNote(id_, RunState.HELD, why=why) for id_ in summary.held)
+        yield from (
+            AssignmentNote(id_, RunState.HELD, why=why) for id_ in summary.held if id_ not in summary.releases
+        )

@@ -118,11 +118,7 @@ def release_service_text(
         ("SyslogIdentifier", "%N"),
         ("TimeoutStartSec", job_timeout(RELEASE, container.spec.plain)),
         ("TimeoutStopSec", "20"),
-        # Unlike a skipped start, a failed one is reported.
-        *(
-            ("ExecStartPre" if key == "ExecCondition" else key, line)
-            for key, line in start_condition_lines(guarded)
-        ),
+        *start_condition_lines(guarded),
         *_container_job_lines(owner, assignment, name, release_unit_name(name), container),
         ("ExecStartPost", f"/usr/bin/install -D -m 644 /dev/null {success_file}"),
     ]

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import wireguard
@@ -18,6 +19,7 @@ from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
+from gitmesh.host.pull.provider_readiness import ProviderReadiness
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
@@ -27,6 +29,7 @@ from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.port_guard import guard_files, install_guard
+from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
 from gitmesh.host.runtimes.units import MeshOwner
 from gitmesh.trust.documents import ApplyFailure
 
@@ -56,6 +59,10 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
     # Before a protected service starts, and again once the services that leave have stopped.
     _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
+    releases = None
+    if runtime.starts_containers:
+        runner = SystemdReleaseRunner(node.root, bundle.declaration)
+        releases = ReleaseJobs(node.root, runtime, runner, ProviderReadiness(node, bundle).problem, node.now)
     summary = converge(
         node.root,
         runtime,
@@ -66,6 +73,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
         on_hold=held,
         paused=paused,
         clock=clock,
+        releases=releases,
         reaches_providers=lambda spec: (
             not runtime.starts_containers or reaches_providers(bundle.declaration, spec)
         ),

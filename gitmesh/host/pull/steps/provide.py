@@ -60,6 +60,7 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
     )
     # A consumer that does not use a new credential yet must not make the vault retire the old one (D2).
     succeeded = {each.assignment for each in summary.outcomes if each.result == APPLIED}
+    succeeded -= summary.with_old_secrets
     # A stopped consumer will start with the newest credential. After a move, a sign-in would also vouch for
     # data that the service has not seen.
     succeeded |= summary.stopped - {each.assignment for each in summary.outcomes}
