@@ -11,11 +11,13 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply import start_rounds
 from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.pull.conditions import apply_conditions
 from gitmesh.host.runtimes import podman
 from gitmesh.host.runtimes.create import create_runtime
+from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
 
 
 def main() -> None:
@@ -30,7 +32,10 @@ def main() -> None:
 
     with RootDir(Path("/")) as root:
         runtime = create_runtime(root, newest, Values(), sys.argv[1])
-        done = converge(root, runtime, fill(newest, Values()), earlier, now=given["now"], bundle=bundle)
+        releases = ReleaseJobs(root, runtime, SystemdReleaseRunner(root, newest), lambda _: "", given["now"])
+        done = converge(
+            root, runtime, fill(newest, Values()), earlier, now=given["now"], bundle=bundle, releases=releases
+        )
         seen = codec.encode(runtime.snapshot())
     json.dump(
         {
@@ -45,6 +50,7 @@ def main() -> None:
             "conditions": {
                 each.condition.reason: each.condition.message for each in apply_conditions(newest, done)
             },
+            "output": [line for each in done.releases.values() for line in each.lines],
             "works": list(done.works),
             "jobs": {id_: dict(each) for id_, each in done.failed_jobs.items()},
             "seen": seen,

@@ -1,0 +1,217 @@
+"""Release jobs run once per release and dataset, while the previous version keeps serving."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.declaration import CheckSpec, ContainerSpec, Declaration, DirectorySpec, JobSpec
+from gitmesh.host.apply import start_rounds
+from gitmesh.host.apply.converge import converge
+from gitmesh.host.apply.release_jobs import ReleaseJobs
+from gitmesh.host.fill.holes import Values, fill
+from gitmesh.host.fill.result import FilledAssignment, FilledContainer
+from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.release_ledger import JobAttempt, forget_job_failures, record_restore
+from gitmesh.host.node.state import StateStore
+from gitmesh.host.runtimes.release_runner import JobState
+from tests.host.apply.test_rollback import RollbackNode, mark_unhealthy
+from tests.host.fake_node import record_operations
+from tests.host.sample_declaration import APP, DATABASE, DECLARATION, VALUES, rotated, with_assignment
+
+ID = "app@athens"
+UPDATE = ["stop web", "start web"]
+
+
+def release(
+    number: int,
+    *,
+    at: str = "release",
+    jobs: tuple[str, ...] = ("migrate",),
+    mode: str = "",
+    generation: int = 0,
+    after: tuple[str, ...] = (),
+) -> Declaration:
+    web = replace(
+        APP.containers["web"],
+        image=f"docker.io/app:{number}@sha256:{number}",
+        command=("serve", str(number)),
+        env={"MODE": mode},
+        health={"tcp": 80, "within": "60s"},
+        plain={"rollback": "always"},
+    )
+    job = JobSpec(
+        at, "like", "web", replace(web, command=("migrate",), plain={"after": list(after)}), generation
+    )
+    containers = {"web": web} | dict.fromkeys(after, ContainerSpec("docker.io/cache:1@sha256:c"))
+    checks = {"database": CheckSpec("postgres", DATABASE)}
+    return with_assignment(
+        DECLARATION, ID, containers=containers, jobs=dict.fromkeys(jobs, job), checks=checks
+    )
+
+
+class ReleaseNode(RollbackNode):
+    """A node that is its own `ReleaseRunner`. Every job is in the state `result`."""
+
+    result = JobState.SUCCEEDED
+    outage = ""
+    job: FilledContainer | None = None
+
+    def start(self, version: FilledAssignment, attempt: JobAttempt, container: FilledContainer) -> None:
+        self.runtime.asked.append(attempt.job)
+        self.job = container
+
+    def state(self, attempt: JobAttempt) -> JobState:
+        return self.result if self.job else JobState.INTERRUPTED
+
+    def output(self, attempt: JobAttempt) -> tuple[str, ...]:
+        return ("division by zero",)
+
+    def remove(self, attempt: JobAttempt) -> None:
+        self.job = None
+
+    def pull(
+        self, declaration: Declaration | None = None, values: Values = VALUES, now: int = 0
+    ) -> list[str]:
+        """Return the jobs and container actions of one pull."""
+        if declaration:
+            self.declared[f"{len(self.declared) + 1}-x"] = declaration
+        name = list(self.declared)[-1]
+        with pytest.MonkeyPatch.context() as patch:
+            if self.result is JobState.RUNNING:
+                patch.setattr(start_rounds, "JOB_WAIT_SECONDS", 0)
+            self.summary = converge(
+                self.root,
+                self.runtime,
+                fill(self.declared[name], values),
+                lambda bundle, id_: fill(self.declared[bundle], values).assignments.get(id_),
+                now=now,
+                bundle=name,
+                releases=ReleaseJobs(self.root, self.runtime, self, lambda _: self.outage, now),
+            )
+        return [each for each in self.runtime.take() if each != "start site"]
+
+    def reason(self) -> Reason:
+        return self.summary.releases[ID].reason
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[ReleaseNode]:
+    made = ReleaseNode(tmp_path)
+    yield made
+    made.root.close()
+
+
+def test_first_deployment_starts_servers_then_jobs_in_order(node: ReleaseNode) -> None:
+    node.outage = "no such database"
+    assert sorted(node.pull(release(1, jobs=("b", "a"), after=("cache",)))) == ["start cache", "start db"]
+    assert node.reason() is Reason.AWAITS_BACKEND and ID not in node.summary.works
+    node.outage = ""
+    assert node.pull() == ["a", "b", "start web"]
+    assert record_operations(node.pull) == []
+
+
+def test_failed_first_job_starts_nothing(node: ReleaseNode) -> None:
+    node.result = JobState.FAILED
+    assert node.pull(release(1)) == ["start db", "migrate"]
+    assert node.pull(release(2)) == ["migrate"] and node.reason() is Reason.START_FAILED
+
+
+def test_only_a_new_release_runs_the_job(node: ReleaseNode) -> None:
+    node.pull(release(1, jobs=()))
+    for number in (2, 3, 4):
+        assert node.pull(release(number)) == ["migrate", *UPDATE]
+    for earlier in (release(4, mode="slow"), release(2), release(1), release(4)):
+        assert node.pull(earlier) == UPDATE
+    assert node.pull(values=rotated(DATABASE, "another password")) == UPDATE
+
+
+def test_rollback_skips_the_former_init_job(node: ReleaseNode) -> None:
+    job_file = f"var/lib/gitmesh/files/{ID}/migrate.job.json"
+    node.pull(release(1, at="init"))
+    assert node.root.exists(job_file)
+    mark_unhealthy(node, release(2))
+    node.pull(release(2))
+    assert node.pull(now=100) == UPDATE and node.bundle() == "1-x"
+    assert not node.root.exists(job_file)
+
+
+def test_failure_keeps_the_old_version_until_a_retry(node: ReleaseNode) -> None:
+    node.pull(release(1))
+    before = StateStore(node.root).applied().assignments[ID]
+    node.result = JobState.FAILED
+    assert node.pull(release(2)) == ["migrate"]
+    assert node.pull() == [] and StateStore(node.root).applied().assignments[ID] == before
+    assert node.reason() is Reason.RELEASE_FAILED and node.summary.releases[ID].lines
+    values = rotated(DATABASE, "another password")
+    assert node.pull(values=values) == UPDATE and node.bundle() == "1-x" and ID in node.summary.works
+    assert node.pull(release(2, mode="fixed"), values) == ["migrate"]
+    forget_job_failures(node.root)
+    node.result = JobState.SUCCEEDED
+    assert node.pull(values=values) == ["migrate", *UPDATE]
+
+
+def test_long_job_outlives_commits_and_rotations(node: ReleaseNode) -> None:
+    node.pull(release(1))
+    node.result = JobState.RUNNING
+    assert node.pull(release(2)) == ["migrate"] and not node.summary.with_old_secrets
+    assert node.job is not None and node.job.spec.mounts["/data"].read_only
+    values = rotated(DATABASE, "another password")
+    assert node.pull(values=values) == UPDATE and node.summary.with_old_secrets == {ID}
+    assert node.pull(release(3), values) == [] and node.reason() is Reason.AWAITS_RELEASE
+    node.result = JobState.SUCCEEDED
+    assert node.pull(values=values) == ["migrate", *UPDATE] and node.bundle() == "3-x"
+
+
+def test_job_that_failed_in_an_outage_is_repeated(node: ReleaseNode) -> None:
+    node.result = JobState.RUNNING
+    node.pull(release(1))
+    node.result, node.outage = JobState.FAILED, "connection refused"
+    assert node.pull() == []
+    node.result, node.outage = JobState.SUCCEEDED, ""
+    assert node.pull() == ["migrate", "start web"]
+
+
+def test_job_gets_a_new_server_and_directory(node: ReleaseNode) -> None:
+    node.pull(release(1))
+    node.result = JobState.RUNNING
+    directories = {**APP.directories, "new": DirectorySpec("/var/lib/mesh/app/new", "0:0", "0755")}
+    second = with_assignment(release(2, after=("cache",)), ID, directories=directories)
+    assert node.pull(second) == ["start cache", "migrate"] and node.root.exists("var/lib/mesh/app/new")
+    node.result = JobState.SUCCEEDED
+    assert node.pull() == UPDATE
+
+
+def test_restored_and_fresh_data_are_migrated(node: ReleaseNode) -> None:
+    node.pull(release(1))
+    for expected in (["stop web", "migrate", "start web"], []):
+        record_restore(node.root, ID, "r1")
+        assert node.pull() == expected
+    assert node.pull(release(1, generation=1)) == ["stop web", "migrate", "start web"]
+
+
+def test_restored_service_starts_although_its_job_fails(node: ReleaseNode) -> None:
+    record_restore(node.root, ID, "r1")
+    node.result = JobState.FAILED
+    assert node.pull(release(1)) == ["start db", "migrate", "start web"]
+    assert node.pull() == [] and node.reason() is Reason.JOB_FAILED
+    assert node.pull(release(2)) == ["migrate"] and node.reason() is Reason.RELEASE_FAILED
+
+
+def test_upgrade_starts_with_its_job_after_the_restore_point(node: ReleaseNode) -> None:
+    def missing_point(*_: object) -> None:
+        raise ContainerError("no restore point", Reason.AWAITS_BACKUP)
+
+    node.pull(release(1))
+    image = release(2).assignments[ID].containers["web"].image
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("gitmesh.host.apply.release_jobs.require_restore_point", missing_point)
+        assert node.pull(with_assignment(release(2), ID, upgrade_images=(image,))) == []
+    assert node.reason() is Reason.AWAITS_BACKUP and not StateStore(node.root).started_upgrades()
+    node.result = JobState.FAILED
+    assert node.pull() == ["migrate"]
+    assert StateStore(node.root).started_upgrades() == {APP.as_: {image}}
