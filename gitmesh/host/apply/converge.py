@@ -129,7 +129,7 @@ def converge(
         if releases and not undecided:
             undecided = releases.advance(outcomes, down)
     with suppress(OSError):  # the next pull detects a full or broken disk again
-        allow_commands(root, (why_ for each in outcomes.values() for why_ in each.undecided.values()))
+        allow_commands(root, (why_ for each in outcomes.values() for why_ in each.failed.values()))
     for id_ in chosen.runs.keys() & chosen.filled.untouched & chosen.no_rollback_reasons.keys():
         with suppress(ContainerError):
             runtime.keep_trying(chosen.runs[id_])
