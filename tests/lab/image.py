@@ -129,6 +129,8 @@ def write_manifest(folder: Path, layers: Sequence[Mapping[str, Any]], changes: S
     machine = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
     rootfs = {"type": "layers", "diff_ids": [each["digest"] for each in layers]}
     config = {"os": "linux", "architecture": machine, "config": parse_changes(changes), "rootfs": rootfs}
+    # `podman build` needs a history entry for each layer of its base image.
+    config["history"] = [{"created": "1970-01-01T00:00:00Z"}] * len(layers)
     (folder / "config").write_text(json.dumps(config))
     parts = {"config": store_blob(folder / "config", "config.v1+json"), "layers": layers}
     manifest = json.dumps({"schemaVersion": 2, "mediaType": f"{_OCI}.manifest.v1+json", **parts})

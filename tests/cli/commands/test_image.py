@@ -237,7 +237,7 @@ def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
     commit(mesh)
     git(tmp_path, "clone", "--bare", "mesh", "origin.git")
     origin = tmp_path / "origin.git"
-    recipe, _pull_request = sections("how-to/update-images.md")["Deploy your own application from CI"]
+    recipe, _pull_request = sections("how-to/own-application.md")["Release from CI"]
     (job := tmp_path / "job").mkdir()
     for tag, code in (("missing", 1), ("1.1", 0), ("1.1", 0)):
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"

@@ -1,0 +1,22 @@
+"""Record the jobs, and make the web server start slowly or crash."""
+
+import sys
+import time
+
+from django.apps import AppConfig
+
+from probe.events import record
+from probe.release import FAULT
+
+
+class ProbeConfig(AppConfig):
+    name = "probe"
+
+    def ready(self):
+        program, command, *_ = sys.argv
+        if command in ("migrate", "clearsessions"):
+            record(command)
+        if program.endswith("gunicorn"):
+            if FAULT == "crash":
+                raise RuntimeError("this release crashes")
+            time.sleep(15)

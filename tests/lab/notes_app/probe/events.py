@@ -1,0 +1,20 @@
+"""A table of what ran, when, and in which version."""
+
+import os
+import time
+from pathlib import Path
+
+import psycopg
+
+from probe.release import VERSION
+
+
+def connect():
+    """Sign in again, because a pooled connection would outlive a retired password."""
+    return psycopg.connect(Path(os.environ["DATABASE_URL_FILE"]).read_text(), client_encoding="utf8")
+
+
+def record(kind):
+    with connect() as database:
+        database.execute("create table if not exists events (kind text, version int, at float)")
+        database.execute("insert into events values (%s, %s, %s)", (kind, VERSION, time.time()))

@@ -1,0 +1,71 @@
+"""Send 20 requests per second to the site argv[1] and hold a WebSocket, until SIGTERM.
+
+Appends a JSON line to argv[2] for each request and WebSocket connection. No request waits for another, or is
+retried. Half of them are POSTs, which the proxy cannot repeat either.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import ssl
+import sys
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import cycle
+from multiprocessing import Process
+from pathlib import Path
+from threading import Event
+from typing import Any
+from urllib.request import urlopen
+
+from websockets.exceptions import ConnectionClosed
+from websockets.sync.client import connect
+
+SITE, LOG = sys.argv[1:]
+CONTEXT = ssl.create_default_context()
+RATE = 20
+REQUESTS = [("slow", b"x"), ("task", b"x"), *[("quick", None), ("quick", b"x")] * 19]
+
+
+@contextmanager
+def logged(kind: str) -> Iterator[dict[str, Any]]:
+    visit: dict[str, Any] = {"kind": kind, "began": time.time()}
+    try:
+        yield visit
+    except Exception as error:
+        visit["error"] = repr(error)
+    visit["seconds"] = time.time() - visit["began"]
+    with Path(LOG).open("a") as log:
+        log.write(json.dumps(visit) + "\n")
+
+
+def request(kind: str, body: bytes | None) -> None:
+    with logged(kind) as visit, urlopen(f"https://{SITE}/{kind}", body, 90, context=CONTEXT) as response:
+        visit["server"] = json.load(response)
+
+
+def hold_websocket() -> None:
+    while True:
+        with suppress(ConnectionClosed), ExitStack() as stack:
+            with logged("websocket") as visit:
+                socket = stack.enter_context(connect(f"wss://{SITE}/", ssl=CONTEXT))
+                visit["server"] = json.loads(socket.recv(10))
+            if "error" in visit:
+                time.sleep(1)
+            else:
+                socket.recv()
+
+
+if __name__ == "__main__":
+    stopped, began = Event(), time.monotonic()
+    signal.signal(signal.SIGTERM, lambda *_: stopped.set())
+    Process(target=hold_websocket, daemon=True).start()
+    with ThreadPoolExecutor(900) as pool:
+        for tick, (kind, body) in enumerate(cycle(REQUESTS)):
+            time.sleep(max(0, began + tick / RATE - time.monotonic()))
+            if stopped.is_set():
+                break
+            pool.submit(request, kind, body)

@@ -1,0 +1,220 @@
+"""Follow docs/how-to/own-application.md under load. No request may fail or reach a bad release.
+
+The application runs on Debian 12 beside Caddy and PostgreSQL, and on Debian 13 across WireGuard. Every change
+reaches both at once. The tests share state and run in order. They print durations, which mean something only
+on an idle host.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.lab.lab import Lab
+from tests.lab.notes_project import BASE, COMMANDS, build, create_project, module
+from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
+from tests.real import PROJECT
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+SITES = {SECOND: "notes.example.org", SERVER: "notes-edge.example.org"}
+FAULTS = {4: "migration", 5: "crash", 6: "500"}
+"""The bad versions. The others, from 1 to 9, are good."""
+SYNC = "gitmesh sync --wait 5"
+_VISITOR = PROJECT / "tests/lab/programs/visitor.py"
+
+
+def run(booted: Lab, script: str) -> str:
+    return run_on_laptop(booted, f"set -e; cd example\n{script}").said
+
+
+def deploy_first_version(booted: Lab) -> None:
+    laptop = booted[LAPTOP]
+    laptop.shell(f"echo {booted.addresses[SERVER]} {' '.join(SITES.values())} >> /etc/hosts")
+    laptop.shell("mkdir -p ~/example/modules/notes")
+    (laptop.home / "example/modules/notes/module.yaml").write_text(module())
+    run(booted, COMMANDS["Deploy the first version"][0])
+    run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
+    for site in SITES.values():
+        run(booted, f"curl -fsS --retry 8 --retry-all-errors https://{site}/static/admin/css/base.css")
+
+
+def start_visitors(booted: Lab) -> None:
+    options = f"--network host -v /root:/root -v {_VISITOR}:/visitor.py:ro -e SSL_CERT_FILE"
+    for node, site in SITES.items():
+        run(booted, f"podman run -d --name {node} {options} {BASE} python /visitor.py {site} ~/{node}.jsonl")
+        run(booted, f"timeout 60 sh -c 'until grep -qs quick ~/{node}.jsonl; do sleep 1; done'")
+
+
+@pytest.fixture(scope="module")
+def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+        run_on_laptop(made, f"{START} --yes")
+        run(made, "git config user.name operator; git config user.email operator@example.org")
+        run(made, f"gitmesh node add {SECOND} --on root@{made.addresses[SECOND]}; {SYNC} --commit")
+        create_project(made[LAPTOP])
+        build(made[LAPTOP], 1)
+        deploy_first_version(made)
+        start_visitors(made)
+        yield made
+
+
+def visits(booted: Lab, node: str) -> list[dict[str, Any]]:
+    """Return the finished requests and WebSocket handshakes."""
+    *lines, _incomplete = (booted[LAPTOP].home / f"{node}.jsonl").read_text().split("\n")
+    return [json.loads(line) for line in lines]
+
+
+def events(booted: Lab, node: str, kind: str) -> list[dict[str, Any]]:
+    """Return the version and time of each event that the application recorded, oldest first."""
+    query = f"select to_json(events) from events where kind = '{kind}' order by at"
+    rows = run(booted, f'gitmesh exec notes@{node} --db -- -Atc "{query}"')
+    return [json.loads(row) for row in rows.splitlines()]
+
+
+def serving(booted: Lab, key: str) -> set[Any]:
+    """Return a property of the servers that now have each site's requests and WebSocket."""
+    time.sleep(3)  # let the visitors notice the last change
+    values = set()
+    for node in SITES:
+        latest = {each["kind"]: each.get("server") for each in visits(booted, node)}
+        assert latest["quick"] == latest["websocket"]
+        values.add(latest["quick"][key])
+    return values
+
+
+def summary(seen: list[dict[str, Any]]) -> str:
+    parts = []
+    for kind in ("quick", "task", "slow", "websocket"):
+        if seconds := [each["seconds"] for each in seen if each["kind"] == kind]:
+            parts.append(f"{len(seconds)} {kind} (at most {max(seconds):.2f} s)")
+    return ", ".join(parts)
+
+
+def assert_served(seen: list[dict[str, Any]]) -> None:
+    assert seen
+    failures = Counter((each["kind"], each["error"]) for each in seen if "error" in each)
+    assert not failures, failures
+    assert not {each["server"]["version"] for each in seen} & FAULTS.keys()
+
+
+@pytest.fixture(autouse=True)
+def no_request_fails(booted: Lab, capsys: pytest.CaptureFixture[str], request: Any) -> Iterator[None]:
+    earlier = {node: len(visits(booted, node)) for node in SITES}
+    yield
+    seen = {node: visits(booted, node)[earlier[node] :] for node in SITES}
+    with capsys.disabled():
+        for node in SITES:
+            print(f"\n{request.node.name} on {node}: {summary(seen[node])}", file=sys.stderr)
+    for node in SITES:
+        assert_served(seen[node])
+
+
+def push_from_ci(booted: Lab, version: int) -> None:
+    image = build(booted[LAPTOP], version, FAULTS.get(version, ""))
+    script, _pull_request = COMMANDS["Release from CI"]
+    run(booted, f"IMAGE={image} MESH_URL=$(git remote get-url origin)\n{script}")
+    run(booted, "git pull --quiet")
+
+
+def release(booted: Lab, version: int) -> None:
+    """Release a good version, and check the order of its migration, switch and worker replacement."""
+    began = time.time()
+    push_from_ci(booted, version)
+    run(booted, SYNC)
+    assert serving(booted, "version") == {version}
+    for node in SITES:
+        first = next(
+            each for each in visits(booted, node) if each.get("server", {}).get("version") == version
+        )
+        (migrated,) = [each["at"] for each in events(booted, node, "migrate") if each["at"] > began]
+        (worker_stopped,) = [each["at"] for each in events(booted, node, "worker-stop") if each["at"] > began]
+        assert migrated < first["server"]["started"] and first["began"] < worker_stopped
+
+
+def roll_back(booted: Lab) -> None:
+    (command,) = COMMANDS["Recover from a bad release"]
+    run(booted, command.replace("notes", f"notes@{SECOND} --yes"))  # both services share the module
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_good_release(booted: Lab, version: int) -> None:
+    release(booted, version)
+
+
+@pytest.mark.parametrize("version", FAULTS, ids=FAULTS.get)
+def test_bad_release_leaves_the_old_containers_running(booted: Lab, version: int) -> None:
+    began, servers = time.time(), serving(booted, "started")
+    push_from_ci(booted, version)
+    synced = run_on_laptop(booted, f"cd example && {SYNC}", check=False)
+    assert synced.status == 1, synced.said
+    cause = {"migration": "division by zero", "crash": "this release crashes", "500": "fails every request"}
+    output = synced.said if FAULTS[version] == "migration" else run(booted, f"gitmesh logs notes@{SECOND}")
+    assert cause[FAULTS[version]] in output
+    if version != max(FAULTS):  # the next release fixes the last one
+        roll_back(booted)
+    assert serving(booted, "started") == servers
+    for node in SITES:
+        assert events(booted, node, "worker-stop")[-1]["at"] < began
+
+
+@pytest.mark.parametrize("version", [7, 8, 9])
+def test_good_release_after_bad_ones(booted: Lab, version: int) -> None:
+    release(booted, version)
+
+
+def test_rollback_keeps_the_newer_alembic_revision(booted: Lab) -> None:
+    roll_back(booted)
+    assert serving(booted, "version") == {8}
+    for node in SITES:
+        assert run(booted, f"gitmesh exec notes@{node} --db -- -Atc 'table alembic_version'") == "v9\n"
+
+
+def test_variable_change(booted: Lab) -> None:
+    run(booted, "gitmesh set notes env.GREETING=hello --mesh --sync")
+    assert serving(booted, "greeting") == {"hello"}
+
+
+def test_database_password_rotation(booted: Lab) -> None:
+    logins = serving(booted, "login")
+    run(booted, "gitmesh rotate notes.database --yes --sync")
+    assert not json.loads(run(booted, "gitmesh status --format json"))["rotations"]
+    assert serving(booted, "login").isdisjoint(logins)
+
+
+def test_restart(booted: Lab) -> None:
+    servers = serving(booted, "started")
+    run(booted, f"gitmesh restart notes@{SERVER} & gitmesh restart notes@{SECOND}; wait $!")
+    assert serving(booted, "started").isdisjoint(servers)
+
+
+def test_management_command(booted: Lab) -> None:
+    (command,) = COMMANDS["Run a management command"]
+    for node in SITES:
+        assert "[X] v8" in run(booted, command.replace("notes", f"notes@{node}"))
+
+
+def test_each_migration_ran_once_and_no_task_was_lost(
+    booted: Lab, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run(booted, "podman stop --all --time 100")
+    good = set(range(1, 10)) - FAULTS.keys()
+    for node in SITES:
+        seen = visits(booted, node)
+        with capsys.disabled():
+            print(f"\nin total on {node}: {summary(seen)}", file=sys.stderr)
+        assert_served(seen)
+        assert [each["version"] for each in events(booted, node, "migrate")] == list(range(1, 10))
+        alembic_runs = Counter(each["version"] for each in events(booted, node, "alembic"))
+        assert good <= alembic_runs.keys() and set(alembic_runs.values()) == {1}
+        tasks = events(booted, node, "task")
+        assert len(tasks) >= sum(each["kind"] == "task" for each in seen)
+        assert {each["version"] for each in tasks} == good
+        assert {each["version"] for each in events(booted, node, "worker-start")} == good
+        scheduled = {each["version"] for each in events(booted, node, "clearsessions")}
+        assert scheduled and scheduled <= good
