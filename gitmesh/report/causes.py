@@ -293,6 +293,8 @@ class _CauseGraph:
             yield from self._provider_outages(subject)
         elif reason is Reason.AWAITS_CERTIFICATE:
             yield self._find(node, Reason.FIREWALL_DROPS, Reason.NAMES_UNRESOLVED)
+        elif reason is Reason.UPDATING:
+            yield self._find(subject, Reason.ROLLED_BACK)
         elif reason in _UNHEALTHY:
             yield from self._provider_outages(subject)
             yield self._find(node, Reason.NAMES_UNRESOLVED)

@@ -18,6 +18,7 @@ from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionS
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.rotation import Phase
 from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.container_exec import NotRunningError
 from gitmesh.host.runtimes.operator_exec import (
     CLIENTS,
@@ -37,7 +38,9 @@ def exec_in_service(
     with access.node_errors("exec"):
         declaration, id_ = access.local_assignment(root, name)
     chosen = _select_container(id_, list(declaration.assignments[id_].containers), container)
-    with _running(declaration, id_, chosen) as unit:
+    with access.node_errors("exec"), RootDir(root) as files:
+        serving = StateStore(files).slots(id_).get(chosen, chosen)
+    with _running(declaration, id_, serving) as unit:
         return run_in_container(unit, command, user, terminal=terminal)
 
 

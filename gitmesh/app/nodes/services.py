@@ -38,6 +38,7 @@ def service_journal_matches(root: Path, name: str, container: str | None) -> lis
     from gitmesh.host.runtimes.base import job_unit_name
     from gitmesh.host.runtimes.job_units import release_unit_name
     from gitmesh.host.runtimes.last_run import journal_matches
+    from gitmesh.host.runtimes.slots import slots_of
     from gitmesh.host.runtimes.units import MeshOwner
 
     with node_errors("logs"):
@@ -47,6 +48,9 @@ def service_journal_matches(root: Path, name: str, container: str | None) -> lis
     units = [owned.unit(id_, each if each in spec.containers else job_unit_name(each)) for each in names]
     releases = [each for each in names if each in spec.jobs and spec.jobs[each].schedule == "release"]
     units += [owned.unit(id_, release_unit_name(each)) for each in releases]
+    for each in names:
+        if each in spec.containers and spec.containers[each].starts_first:
+            units += [owned.unit(id_, slot) for slot in slots_of(each)]
     return list(journal_matches(units))
 
 

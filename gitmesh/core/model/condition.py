@@ -71,6 +71,7 @@ class Reason(StrEnum):
     PROVIDER_REFUSED = "provider-refused"
     JOB_FAILED = "job-failed"
     STARTING = "starting"
+    UPDATING = "updating"
     PORT_BLOCKED = "port-blocked"
     BACKEND_DOWN = "backend-down"
     NODE_UNREACHABLE = "node-unreachable"
@@ -137,6 +138,7 @@ _GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_TAKE_OVER: (3 * 86400, Severity.OVERDUE),
     # The mesh's configuration sets the deadlines of these reasons.
     Reason.AWAITS_RELEASE: (None, Severity.WAITING),
+    Reason.UPDATING: (None, Severity.WAITING),
     Reason.STARTING: (None, Severity.WAITING),
     Reason.AWAITS_ROLLOUT: (None, Severity.WAITING),
 }
@@ -182,7 +184,7 @@ def with_start_times(
     last_output = {each.subject: each.lines for each in before if each.lines}
     # A rollback removes the failed container, but its last output still explains the failure.
     found = (
-        replace(e, lines=last_output.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e
+        replace(e, lines=e.lines or last_output.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e
         for e in found
     )
     return tuple(

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import assert_never
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
@@ -19,6 +20,7 @@ from gitmesh.host.apply.placement import (
     Placement,
     awaits_upgrade,
     check_placed_files,
+    error_reason,
     place_directories,
     place_files,
     prune,
@@ -26,6 +28,7 @@ from gitmesh.host.apply.placement import (
 )
 from gitmesh.host.apply.restart_groups import ContainerChanges
 from gitmesh.host.apply.result import ApplyResult, container_subject, try_step
+from gitmesh.host.apply.start_first import RejectedError, Replacement, replaceable_slots, toggles_start_first
 from gitmesh.host.apply.started_upgrades import check_revert, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment
@@ -39,6 +42,7 @@ from gitmesh.host.node.state import (
     StateStore,
 )
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
+from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot, slots_of
 from gitmesh.host.runtimes.units import is_volume_unit
 
 
@@ -53,28 +57,17 @@ class AssignmentUpdate:
         before: AppliedAssignment | None,
         now: int,
     ) -> None:
-        self._whole = filled
-        """The version including the containers that wait for release jobs, which are only prepared."""
-        filled = startable_part(filled)
         self.id = filled.id
         self.needs: Collection[str] = filled.spec.needs
-        self.to_start = container_order(filled)
         self._root = root
         self._runtime = runtime
-        self._filled = filled
+        self.declared = filled
+        self._now = now
         self._known = before is not None
         self._before = before or AppliedAssignment(APPLIED)
         self._placement = Placement()
-        self._directories = directories_of(root, runtime, self._whole, now)
-        self._items: dict[str, RuntimeFile] = container_files(filled) | dict(runtime.items(filled))
-        if filled.only is not None:  # a volume is deleted with its unit
-            self._items |= {
-                path: item for path, item in runtime.items(self._whole).items() if is_volume_unit(path)
-            }
-        self._observed: dict[str, str] = {}
-        self._was_observed = self._try(
-            "its containers", lambda: self._observed.update(runtime.observe(self.id))
-        )
+        self._replacement = Replacement(root, runtime, self.id, self._before)
+        self._observe()
         self._edited = set(self._before.edited)
         self._decisions: dict[str, Decision] = {}
         self._running: dict[str, ContainerFingerprint] = {}
@@ -83,12 +76,36 @@ class AssignmentUpdate:
         self._unstarted: list[str] = []
         self._reloaded: list[str] = []
         self.held = False
-        """Whether a missing image, pending upgrade or foreign container blocks all changes."""
-        self._rejected = ""
+        """Whether a missing image, pending upgrade, foreign container or candidate blocks all changes."""
+        self._deferred = self._updating = False
+        self._rejection: RejectedError | None = None
 
-    def reject(self, why: str) -> None:
-        """Give up this version before it replaces the running one. Later pulls do not retry it."""
-        self.held, self._rejected = True, why
+    def _observe(self) -> None:
+        """Name each start-first container after its serving slot, and find the existing containers."""
+        self._slots = {
+            name: self._before.slots.get(name, slots_of(name)[0])
+            for name, each in self.declared.containers.items()
+            if each.spec.starts_first and self._runtime.starts_containers
+        }
+        self._whole = in_slots(self.declared, self._slots)
+        """The version including the containers that wait for release jobs, which are only prepared."""
+        filled = self._filled = in_slots(startable_part(self.declared), self._slots)
+        self.to_start = container_order(filled)
+        self._directories = directories_of(self._root, self._runtime, self._whole, self._now)
+        self._items: dict[str, RuntimeFile] = container_files(filled) | dict(self._runtime.items(filled))
+        if filled.only is not None:  # a volume is deleted with its unit
+            whole = self._runtime.items(self._whole)
+            self._items |= {path: item for path, item in whole.items() if is_volume_unit(path)}
+        self._observed: dict[str, str] = {}
+        self._was_observed = self._try(
+            "its containers", lambda: self._observed.update(self._runtime.observe(self.id))
+        )
+        self._draining = {
+            slot: each for slot, each in self._before.draining.items() if declared_name(slot) in self._slots
+        }
+        for slot in self._draining:
+            self._observed.pop(slot, None)
+            self._placement.files |= files_of_slot(self._before.files, self.id, slot)
 
     def fetch(self, has_containers: bool) -> None:
         """Fetch images before anything stops, and set `held` if images or data are not ready."""
@@ -121,6 +138,76 @@ class AssignmentUpdate:
     def detect_drift(self, booted: bool) -> None:
         """Record containers whose files drifted. If just `booted`, missing secrets are not drift."""
         self._edited |= check_placed_files(self._root, self._items, self._before, self._placement, booted)
+        if toggles_start_first(self._filled, self._before):
+            self._edited |= self._observed.keys()  # they may have cached the container's old address
+
+    def start_candidates(self, now: int, *, was_rejected: bool, has_failed: bool) -> None:
+        """Start the new start-first containers beside the old ones, and hold all other changes."""
+        if not self._before.slots or not self._was_observed:
+            return
+        with self._replacing() as replacement:
+            outgoing = [] if self.held else self._outgoing_slots(has_failed)
+            if outgoing:
+                self.held = self._deferred = True
+                self._updating = not was_rejected
+                self._reconnect_previous()
+            replacement.start(self.declared, outgoing if self._updating else (), now)
+
+    def check_candidates(
+        self, now: int, bundle: str, has_providers: Callable[[AssignmentSpec], bool]
+    ) -> None:
+        """Release the held changes if all candidates are healthy, or remove them if one has failed."""
+        candidates = self._before.candidates
+        if not candidates or self._placement.failed:
+            return
+        with self._replacing() as replacement:
+            try:
+                if replacement.check(self.declared, now, is_excused=not has_providers(self.declared.spec)):
+                    replacement.promote(self.declared, bundle)
+                    self.held = self._deferred = self._updating = False
+                    self._started += candidates
+            except RejectedError as rejection:
+                replacement.undo()
+                self._updating = False
+                if self._before.digest == self.declared.digest:  # a restart failed, not a version
+                    raise ContainerError(str(rejection)) from None
+                self._rejection = rejection
+
+    def switch(self, now: int) -> None:
+        """Send traffic to the containers that passed their check."""
+        if self._before.draining:
+            with self._replacing() as replacement:
+                replacement.switch(self.declared, now)
+
+    @contextmanager
+    def _replacing(self) -> Iterator[Replacement]:
+        """Run a start-first step and continue from the state that it saved. A failure holds all changes."""
+        try:
+            yield self._replacement
+        except (ContainerError, OSError) as error:
+            self._placement.failed["its update"] = error_reason(error)
+            self.held = True
+        if self._replacement.record != self._before:
+            self._before = self._replacement.record
+            self._placement.matching.clear()
+            self._observe()
+
+    def _outgoing_slots(self, has_failed: bool) -> list[str]:
+        """Return the slots to replace start-first, or none if they serve nobody anyway."""
+        slots = replaceable_slots(self._filled, self._before, self.plan().decisions)
+        for slot in slots:
+            if other_slot(slot) in self._before.candidates:
+                return slots
+            runs = self._observed[slot] and self._runtime.runs(self.id, slot)
+            if runs and (not has_failed or self._runtime.health(self._filled, slot).works):
+                return slots
+        return []
+
+    def _reconnect_previous(self) -> None:
+        """Repair the serving version's network. Its ports are known only if they stay the same."""
+        for name, decision in self._decisions.items():
+            if "publish" not in decision.why and (lost := self._runtime.reconnect(self._filled, name)):
+                self._placement.drifted.append(lost)
 
     def has_changes(self) -> bool:
         """Return whether files must be written, or a container recreated because of drift."""
@@ -129,14 +216,23 @@ class AssignmentUpdate:
             or bool(self._edited)
             or self._before.result == APPLYING
             or self._before.digest != self._filled.digest
-            or self._before.files != {path: item.mark for path, item in self._items.items()}
+            or self._before.files
+            != self._placement.files | {path: item.mark for path, item in self._items.items()}
         )
 
     def write_ahead_record(self, now: int) -> AppliedAssignment:
         """Return the write-ahead record, which lists existing and planned files in case of a crash."""
         files = {path: item.mark for path, item in self._items.items()} | dict(self._before.files)
         edited = tuple(sorted(self._edited))
-        return replace(self._before, result=APPLYING, since=now, files=files, edited=edited, stopped=False)
+        return replace(
+            self._before,
+            result=APPLYING,
+            since=now,
+            files=files,
+            edited=edited,
+            stopped=False,
+            slots=self._slots,
+        )
 
     def place_directories(self) -> None:
         place_directories(self._root, self._runtime, self._directories, self._before, self._placement)
@@ -230,7 +326,7 @@ class AssignmentUpdate:
     def record(self, now: int, bundle: str) -> AppliedAssignment:
         """Return the assignment's state to store after this run."""
         placed, before = self._placement, self._before
-        if self._rejected and self._known:
+        if self._deferred:
             return before
         if self.held:
             # No write was attempted, so earlier write failures still apply.
@@ -252,6 +348,8 @@ class AssignmentUpdate:
             directories={**self._kept_directories(), **placed.directories},
             unset=tuple(placed.unset),
             edited=tuple(sorted(self._edited & self._running.keys())),
+            slots=self._slots,
+            draining=self._draining,
         )
 
     def outcome(self) -> ApplyResult:
@@ -275,7 +373,10 @@ class AssignmentUpdate:
             not_run=self._runtime.not_run(self._filled),
             failed=dict(placement.failed),
             reasons=dict(placement.reasons),
-            rejected=self._rejected,
+            rejected=str(self._rejection or ""),
+            lines=self._rejection.lines if self._rejection else (),
+            deferred=self._deferred,
+            updating=self._updating,
         )
 
     def _was_started_or_reloaded(self, name: str) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -44,9 +45,11 @@ from gitmesh.host.data.store import allow_commands, apply_updates
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import (
+    RunHistory,
     StateStore,
 )
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime
+from gitmesh.host.runtimes.slots import in_slots
 
 
 def converge(
@@ -81,11 +84,12 @@ def converge(
     paused = manual_overrides(runtime, newest, state.applied().assignments) | dict(paused or {})
     paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared - newest.stopped.keys()}
     histories |= {id_: restart_health_watch(histories[id_], now) for id_ in paused.keys() & histories.keys()}
-    halted = [each for id_, each in newest.assignments.items() if id_ in paused]
+    halted = [in_slots(each, state.slots(id_)) for id_, each in newest.assignments.items() if id_ in paused]
     newest = exclude_paused(newest, paused)
     histories |= promote_outgoing_versions(newest, state.applied().assignments, histories, bundle)
     histories |= forget_versions_before_upgrades(newest, state.applied().assignments, histories, earlier)
     outcomes: dict[str, ApplyResult] = {}
+    rejected_lines: dict[str, tuple[str, ...]] = {}
     undecided: set[str] | None = None
     while undecided is None or undecided:
         chosen = choose_versions(
@@ -93,21 +97,31 @@ def converge(
         )
         if releases:
             releases.hold_back(chosen, earlier, bundle)
-        results = apply(root, chosen.filled, runtime, now=now, bundle=bundle, earlier=chosen.bundles)
-        for id_ in (undecided or set()) & outcomes.keys():
-            if outcomes[id_].rejected:
-                del outcomes[id_]
+        results = apply(
+            root,
+            chosen.filled,
+            runtime,
+            now=now,
+            bundle=bundle,
+            earlier=chosen.bundles,
+            clock=clock,
+            has_providers=partial(_has_providers, histories, reaches_providers),
+        )
+        rejected_lines |= {each.assignment: each.lines for each in results if each.rejected}
+        applied = state.applied().assignments
         for done in results:
-            if undecided is None or done.assignment in undecided or done.rejected:
+            earlier_pass = outcomes.get(done.assignment)
+            if undecided is None or done.assignment in undecided or (earlier_pass and earlier_pass.updating):
                 outcomes[done.assignment] = done
-        samples = sample_health(runtime, chosen.runs, outcomes)
+        serving = {id_: in_slots(each, applied[id_].slots) for id_, each in chosen.runs.items()}
+        samples = sample_health(runtime, serving, outcomes)
         seen = now if clock is None else clock()
         down = {id_ for id_, some in samples.items() if not all(each.health.works for each in some)}
         excused, revertible = {}, set()
         for id_ in down & histories.keys():
             running = chosen.runs[id_]
             if can_roll_back(running, histories[id_], earlier, bundle):
-                samples[id_] = [with_early_failure(runtime, running, each) for each in samples[id_]]
+                samples[id_] = [with_early_failure(runtime, serving[id_], each) for each in samples[id_]]
                 if (
                     down.intersection(running.spec.needs) - {id_}
                     or awaits_sibling(samples[id_], seen)
@@ -122,7 +136,7 @@ def converge(
         state.save_run_histories(histories)
         for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
             if histories[id_].stands.state is AssignmentHealth.WORKS and not is_start_blocked(samples[id_]):
-                _follow_up(root, runtime, chosen.runs[id_], now)
+                _follow_up(root, runtime, serving[id_], now)
         undecided = rejected.keys() | {
             id_ for id_, each in histories.items() if has_failed(each) and not has_failed(before.get(id_))
         }
@@ -132,7 +146,7 @@ def converge(
         allow_commands(root, (why_ for each in outcomes.values() for why_ in each.failed.values()))
     for id_ in chosen.runs.keys() & chosen.filled.untouched & chosen.no_rollback_reasons.keys():
         with suppress(ContainerError):
-            runtime.keep_trying(chosen.runs[id_])
+            runtime.keep_trying(serving[id_])
     unhealthy = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in samples.items()}
     watched = {id_: histories[id_] for id_ in histories.keys() - paused - newest.stopped.keys()}
     summary = replace(
@@ -140,6 +154,7 @@ def converge(
         stopped=frozenset(newest.stopped),
         unhealthy=unhealthy,
         paused=paused,
+        rejected_lines=rejected_lines,
         releases=releases.conditions if releases else {},
         with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
         replaced=frozenset(
@@ -151,7 +166,14 @@ def converge(
         revertible=frozenset(revertible),
         remarks=tuple(manual_rollback_remarks(chosen, earlier, histories, unhealthy, bundle)),
     )
-    return with_runtime_reports(summary, runtime, chosen.runs, halted)
+    return with_runtime_reports(summary, runtime, serving, halted)
+
+
+def _has_providers(
+    histories: Mapping[str, RunHistory], reaches: Callable[[AssignmentSpec], bool], spec: AssignmentSpec
+) -> bool:
+    local = (histories[each].stands.state for each in spec.needs if each in histories)
+    return AssignmentHealth.STARTING not in local and reaches(spec)
 
 
 def _follow_up(root: RootDir, runtime: Runtime, healthy: FilledAssignment, now: int) -> None:

@@ -40,7 +40,7 @@ def sample_health(
         unstarted = (
             {} if done is None else {name: _start_failure_health(done, name) for name in done.unstarted}
         )
-        if done is None or (len(done.failed) == len(unstarted) and not done.rejected):
+        if done is None or (len(done.failed) == len(unstarted) and not done.deferred):
             samples[id_] = []
             checks += [(filled, name, unstarted.get(name)) for name in filled.containers]
     with ThreadPoolExecutor(MAX_PARALLEL_PROBES) as pool:

@@ -33,14 +33,14 @@ def manual_overrides(
     found = {}
     for id_ in sorted(applied.keys() & newest.declared - newest.awaiting_data.keys()):
         with suppress(ContainerError, OSError):  # applying the assignment reports this error
-            if _has_moved_directory(newest.assignments.get(id_), applied[id_]):
+            if has_moved_directory(newest.assignments.get(id_), applied[id_]):
                 runtime.resume(id_)
             elif why_ := runtime.overruled(id_):
                 found[id_] = f"left unchanged: {why_}"
     return found
 
 
-def _has_moved_directory(new: FilledAssignment | None, was: AppliedAssignment) -> bool:
+def has_moved_directory(new: FilledAssignment | None, was: AppliedAssignment) -> bool:
     places = {} if new is None else new.directories
     return any(
         name in was.directories and was.directories[name].location != each.location

@@ -43,6 +43,7 @@ from gitmesh.host.node.release_ledger import (
 from gitmesh.host.node.state import AppliedAssignment, StateStore
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.release_runner import JobState, ReleaseRunner
+from gitmesh.host.runtimes.slots import in_slots
 
 
 class ReleaseJobs:
@@ -170,8 +171,9 @@ class ReleaseJobs:
     def _prepare(self, version: FilledAssignment, was: AppliedAssignment) -> None:
         """Provide the images, restore point and new directories, without touching the serving version."""
         check_revert(self._state, version)
-        for name in version.containers:
-            self._runtime.fetch(version, name)
+        slotted = in_slots(version, was.slots)
+        for name in slotted.containers:
+            self._runtime.fetch(slotted, name)
         require_restore_point(self._root, version)
         added = {name: each for name, each in version.directories.items() if name not in was.directories}
         observer = directories_of(self._root, self._runtime, replace(version, directories=added), self._now)
@@ -226,8 +228,9 @@ class ReleaseJobs:
         for provider in version.spec.needs:
             if provider in unavailable:
                 return f"{provider} is not ready"
+        slots = self._state.slots(version.id)
         for name in sorted(needed_containers(version, job)):
-            if not self._runtime.health(version, name).works:
+            if not self._runtime.health(in_slots(version, slots), slots.get(name, name)).works:
                 return f"container {name} is not healthy"
         return self._provider_problem(version)
 

@@ -116,7 +116,8 @@ class _StoppedAssignment(RemovedAssignment):
         """Do nothing: an operator may be repairing the stopped service."""
 
     def _stop_order(self, containers: Collection[str]) -> list[str]:
-        declared = [name for name in reversed(sort_containers(self._spec)) if name in containers]
+        order = [self._before.slots.get(name, name) for name in reversed(sort_containers(self._spec))]
+        declared = [name for name in order if name in containers]
         return [*sorted(set(containers).difference(declared)), *declared]
 
     def prune(self, taken_over: Collection[str]) -> None:
@@ -145,7 +146,7 @@ class _StoppedAssignment(RemovedAssignment):
         return replace(done, result=FAILED if done.failed else APPLIED)
 
 
-class AwaitingData(RemovedAssignment):
+class _AwaitingData(RemovedAssignment):
     """An assignment that keeps its directories but is stopped while an operator copies its data."""
 
     def __init__(
@@ -187,7 +188,26 @@ class AwaitingData(RemovedAssignment):
         return replace(done, result=FAILED, kept=(), failed=self._why | dict(done.failed), reasons=reasons)
 
 
-def stopped_assignments(
+def leaving_assignments(
+    root: RootDir,
+    runtime: Runtime,
+    filled: FilledDeclaration,
+    applied: Mapping[str, AppliedAssignment],
+    *,
+    ready: Collection[str],
+    now: int,
+) -> list[RemovedAssignment]:
+    """Return the assignments whose containers must stop. Those in `ready` are about to be updated."""
+    left = [
+        RemovedAssignment(root, runtime, id_, applied[id_]) for id_ in _removed_ids(applied, filled, ready)
+    ]
+    for id_, why_ in sorted(filled.awaiting_data.items()):
+        before = applied.get(id_, AppliedAssignment(FAILED))
+        left.append(_AwaitingData(root, runtime, id_, before=before, why_=why_, now=now))
+    return [*left, *_stopped_assignments(root, runtime, filled.stopped, applied)]
+
+
+def _stopped_assignments(
     root: RootDir,
     runtime: Runtime,
     specs: Mapping[str, AssignmentSpec],
@@ -201,7 +221,7 @@ def stopped_assignments(
                 yield _StoppedAssignment(root, runtime, id_, before, specs[declared])
 
 
-def removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
+def _removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
     """Return the ids of applied assignments that are no longer declared.
 
     After a node rename, an old id is kept until its module is ready to run under the new name.

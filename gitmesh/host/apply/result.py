@@ -21,6 +21,7 @@ class ApplyResult(PartialStruct, frozen=True):
     """The result of applying one assignment. `failed` maps absolute paths and containers to errors."""
 
     NOT_COMPARED = ("reasons",)
+    NOT_SHOWN = ("lines",)
 
     assignment: str
     result: str
@@ -47,6 +48,12 @@ class ApplyResult(PartialStruct, frozen=True):
     """Status reasons for the entries of `failed` that have a specific cause."""
     rejected: str = ""
     """Why the new version was given up before it replaced anything."""
+    lines: tuple[str, ...] = ()
+    """The last output of the rejected container, which may contain secrets."""
+    deferred: bool = False
+    """Whether the previous version still serves, because no start-first replacement is healthy."""
+    updating: bool = False
+    """Whether a start-first update needs another pull."""
 
 
 def try_step(placement: Placement, subject: str, step: Callable[[], None]) -> bool:

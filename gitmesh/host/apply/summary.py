@@ -42,6 +42,8 @@ class FailingAssignment(Struct, frozen=True):
     no_rollback_reason: str = ""
     running_tags: tuple[str, ...] = ()
     """The image tags of the version that runs now."""
+    rejected: bool = False
+    """Whether the failed version never received traffic."""
 
 
 class ApplySummary(PartialStruct, frozen=True):
@@ -51,7 +53,7 @@ class ApplySummary(PartialStruct, frozen=True):
     rollout, and `running` lists those present on the node.
     """
 
-    NOT_SHOWN = ("job_lines", "releases")
+    NOT_SHOWN = ("job_lines", "rejected_lines", "releases")
 
     outcomes: tuple[ApplyResult, ...]
     failing: tuple[FailingAssignment, ...] = ()
@@ -63,6 +65,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """The error of each job whose last run failed, by assignment and job."""
     job_lines: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
     """The last output lines of each failed job, by (assignment, job)."""
+    rejected_lines: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The last output of each version that this pull rejected, by assignment."""
     unhealthy: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
     """The containers that were not healthy during this pull, by assignment."""
     paused: Mapping[str, str] = field(default_factory=dict)
@@ -91,15 +95,18 @@ def build_summary(
     for id_, history in sorted(histories.items()):
         new, watch = newest.assignments.get(id_), history.stands
         bad = history.bad.get(watch.digest if new is None else new.digest)
+        done = outcomes.get(id_)
+        deferred = done is not None and done.deferred
         if bad is not None:
-            containers = chosen.runs[id_].spec.containers if id_ in chosen.runs else {}
+            containers = chosen.runs[id_].spec.containers if id_ in chosen.runs and not deferred else {}
             failing.append(
                 FailingAssignment(
                     assignment=id_,
                     deploy=bad.deploy,
                     why=bad.why,
                     since=bad.since,
-                    rolled_back=id_ in chosen.bundles,
+                    rolled_back=id_ in chosen.bundles or deferred,
+                    rejected=bad.rejected,
                     no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
                     running_tags=tuple(dict.fromkeys(tag_of(each.image) for each in containers.values())),
                 )
@@ -109,8 +116,8 @@ def build_summary(
         if watch.state is AssignmentHealth.STARTING:
             starting[id_] = watch.since
         elif watch.state is AssignmentHealth.WORKS and new is not None and new.digest == watch.digest:
-            done = outcomes.get(id_)
-            if done is None or done.result != FAILED:  # after a failed apply, the health is outdated
+            is_outdated = done is not None and done.result == FAILED
+            if not is_outdated:
                 works[id_] = watch.since
     present = {id_ for id_, each in outcomes.items() if each.result != LEFT} | chosen.filled.untouched
     present -= chosen.filled.awaiting_data.keys()

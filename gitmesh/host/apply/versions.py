@@ -59,14 +59,15 @@ def choose_versions(
         if name is None:
             continue
         previous = None if name in ("", bundle) else earlier(name, id_)
+        if was_rejected(history, new) and (previous is None or was_rejected(history, previous)):
+            continue  # the running containers have older values, and the update leaves them serving
         if new is not None and history is not None and new.digest in history.bad:
             chosen.no_rollback_reasons[id_] = _no_rollback_reason(previous, new, history, bundle)
         elif new is not None and (previous is None or previous.digest != new.digest):
             if previous is None and _has_rotated_secret(new, was):
                 continue  # only the new version can receive the secret, and a rotation never waits
             chosen.held.append(id_)
-        failure = history.bad.get(previous.digest) if history and previous else None
-        if previous is None or chosen.no_rollback_reasons.get(id_) or (failure and failure.rejected):
+        if previous is None or chosen.no_rollback_reasons.get(id_):
             assignments.pop(id_, None)
             alone.add(id_)
             for each in (new, previous, None if was.bundle in ("", bundle) else earlier(was.bundle, id_)):
@@ -80,6 +81,12 @@ def choose_versions(
         newest, assignments=assignments, untouched=frozenset(alone), awaiting_data=resting
     )
     return chosen
+
+
+def was_rejected(history: RunHistory | None, version: FilledAssignment | None) -> bool:
+    """Return whether `version` failed before it replaced the running one."""
+    failure = history.bad.get(version.digest) if history and version else None
+    return failure is not None and failure.rejected
 
 
 def _has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:
@@ -104,8 +111,7 @@ def _no_rollback_reason(
     previous: FilledAssignment | None, new: FilledAssignment, history: RunHistory, bundle: str
 ) -> str:
     """Return why `new` cannot be rolled back to `previous`, or an empty string if it can."""
-    is_rejected = new.digest in history.bad and history.bad[new.digest].rejected
-    if is_rejected and previous is not None and previous.digest not in history.bad:
+    if was_rejected(history, new) and previous is not None and previous.digest not in history.bad:
         return ""  # the previous version never stopped
     if history.worked in ("", bundle) or (previous is not None and previous.digest == new.digest):
         return "there is no earlier working version"

@@ -31,6 +31,7 @@ from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6
 from gitmesh.host.runtimes.nat_rules import receives_ipv6
+from gitmesh.host.runtimes.slots import declared_name
 
 QUADLET_GENERATORS = tuple(
     Path(folder) / "systemd/system-generators/podman-system-generator"
@@ -241,7 +242,7 @@ def check_ipv6(context: DoctorContext) -> Iterator[Finding]:
         yield warning_finding("IPv6", message, "ip -6 address && ip -6 route")
     for each in podman_state.list_containers(declaration.mesh) if shutil.which("podman") else ():
         assignment = declaration.assignments.get(each.assignment)
-        spec = assignment.containers.get(each.container) if assignment else None
+        spec = assignment.containers.get(declared_name(each.container)) if assignment else None
         if spec and spec.needs_ipv6 and each.runs and not receives_ipv6(each.pid):
             message = f"{each.name} serves only IPv4; for the cause, see `journalctl -u {each.name}`"
             yield problem_finding("IPv6", message, "sudo gitmesh pull")

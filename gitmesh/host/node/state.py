@@ -15,6 +15,7 @@ from collections.abc import Collection, Mapping
 from typing import TypeVar
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.health import HealthWatch
@@ -48,6 +49,20 @@ class ManagedDirectory(Struct, frozen=True):
     mode: int
 
 
+class Candidate(Struct, frozen=True):
+    """A start-first container that receives no traffic yet. Its health timeout began at `since`."""
+
+    identity: str
+    since: int
+
+
+class Drain(Struct, frozen=True):
+    """The time that a replaced container has to finish its requests. `since` is None before the switch."""
+
+    seconds: int
+    since: int | None = None
+
+
 class AppliedAssignment(Struct, frozen=True):
     """The recorded state of an applied assignment, which limits what a later apply may remove (G12)."""
 
@@ -72,6 +87,10 @@ class AppliedAssignment(Struct, frozen=True):
     """Containers that may still use a drifted file and must be recreated."""
     stopped: bool = False
     """Whether it was stopped as declared, at `since`. `bundle` and `digest` describe its last run."""
+    slots: Mapping[str, str] = field(default_factory=dict)
+    """The slot that serves each start-first container. The other fields know it by that name."""
+    candidates: Mapping[str, Candidate] = field(default_factory=dict)
+    draining: Mapping[str, Drain] = field(default_factory=dict)
 
 
 class AppliedState(Struct, frozen=True):
@@ -150,6 +169,15 @@ class StateStore:
 
     def save_applied(self, applied: AppliedState) -> None:
         self._save(_APPLIED, applied)
+
+    def save_assignment(self, id_: str, record: AppliedAssignment) -> None:
+        applied = self.applied()
+        self.save_applied(replace(applied, assignments={**applied.assignments, id_: record}))
+
+    def slots(self, id_: str) -> Mapping[str, str]:
+        """Load the slot that serves each start-first container of an assignment."""
+        record = self.applied().assignments.get(id_)
+        return {} if record is None else record.slots
 
     def run_histories(self) -> dict[str, RunHistory]:
         """Load each assignment's run history; empty on a new node."""

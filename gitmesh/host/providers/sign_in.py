@@ -37,10 +37,12 @@ def sign_in_all(
     confirmed: Mapping[str, Confirm],
     provision_result: ProvisionResult,
     healthy: Collection[str] = (),
+    outdated: Collection[str] = (),
 ) -> None:
     """Test each consumer credential once per version, recording the outcome in `provision_result`.
 
     If a contract has no login check, a new value is confirmed once its consumer is listed in `healthy` (D2).
+    `outdated` consumers still run an old container, so they confirm no step of a rotation.
     """
     filler = Filler(declaration, values)
     for id_, spec in sorted(declaration.assignments.items()):
@@ -61,6 +63,8 @@ def sign_in_all(
                 continue
             if has_signed_in(last, value):
                 _confirm_sign_in(provision_result, check.secret, value)
+                continue
+            if moves and id_ in outdated:
                 continue
             try:
                 sign_in(filler, id_, check, value)

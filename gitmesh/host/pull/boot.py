@@ -18,6 +18,7 @@ from gitmesh.host.node.state import APPLYING, AppliedAssignment, StateStore
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.runtimes.base import SECRETS, RuntimeFile, container_files
+from gitmesh.host.runtimes.slots import in_slots, other_slot
 
 
 def boot(installation: Installation, now: int) -> Placement:
@@ -32,21 +33,25 @@ def boot(installation: Installation, now: int) -> Placement:
             functools.partial(last_applied, LocalNode.read(installation, root, now))
         )
         for id_, filled in filled_from().items():
-            record, items = applied[id_], _secret_files(filled)
+            record, items = applied[id_], _secret_files(filled, applied[id_])
             if record.stopped:
                 continue
             # A unit contains a login name, so it needs the password of that login (D2).
             if not _match_applied_files(items, record):
+                older = _secret_files(filled_from(record.bundle).get(id_, filled), record)
                 if record.result == APPLYING:
-                    continue  # the units may name either login until the next pull rewrites them
-                older = _secret_files(filled_from(record.bundle).get(id_, filled))
-                items = older if _match_applied_files(older, record) else items
+                    # The units may name either login until the next pull, except those that have switched.
+                    switched = {other_slot(each) for each in record.draining}
+                    items = {path: each for path, each in older.items() if each.unit in switched}
+                elif _match_applied_files(older, record):
+                    items = older
             place_files(root, items, record, placement, booted=True)
     return placement
 
 
-def _secret_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
-    return {path: each for path, each in container_files(filled).items() if path.startswith(f"{SECRETS}/")}
+def _secret_files(filled: FilledAssignment, record: AppliedAssignment) -> dict[str, RuntimeFile]:
+    files = container_files(in_slots(filled, record.slots))
+    return {path: each for path, each in files.items() if path.startswith(f"{SECRETS}/")}
 
 
 def _match_applied_files(items: Mapping[str, RuntimeFile], record: AppliedAssignment) -> bool:

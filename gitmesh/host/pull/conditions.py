@@ -22,12 +22,13 @@ from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.frozen_text import PAUSE_PREFIX
 from gitmesh.core.model.health import HealthSample
 from gitmesh.core.model.ids import module_of
-from gitmesh.host.apply.summary import ApplySummary
+from gitmesh.host.apply.summary import ApplySummary, FailingAssignment
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.consumers import ServedRequirement
 from gitmesh.host.providers.backends import describe_backend
 from gitmesh.host.providers.provision import ProvisionResult
+from gitmesh.host.runtimes.slots import declared_name
 from gitmesh.host.runtimes.units import INIT
 from gitmesh.trust.documents import ApplyFailure
 
@@ -74,8 +75,16 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             yield PullFinding(
                 Condition(id_, reason, f"{_phrase_for_reason(reason)}: {what}: {why}"), error, detail=why
             )
+    for outcome in summary.outcomes:
+        if outcome.updating:
+            step = "serves until the new one is healthy" if outcome.deferred else "is finishing its requests"
+            yield PullFinding(
+                Condition(outcome.assignment, Reason.UPDATING, f"is updating: the old container {step}")
+            )
     for each in summary.failing:
-        if each.rolled_back:
+        if each.rolled_back and each.rejected:
+            yield _rejection_finding(each, summary.rejected_lines.get(each.assignment, ()))
+        elif each.rolled_back:
             version = f" (now on version {', '.join(each.running_tags)})" if each.running_tags else ""
             message = f"failed in deploy {each.deploy} and was rolled back{version}: {each.why}"
             error = ApplyFailure(
@@ -104,6 +113,15 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     for id_, why in summary.paused.items():
         yield PullFinding(Condition(id_, Reason.ASSIGNMENT_PAUSED, PAUSE_PREFIX + why))
     yield from map(PullFinding, summary.obstacles)
+
+
+def _rejection_finding(failed: FailingAssignment, lines: tuple[str, ...]) -> PullFinding:
+    version = f" (still on version {', '.join(failed.running_tags)})" if failed.running_tags else ""
+    message = f"failed in deploy {failed.deploy} before it received traffic{version}: {failed.why}"
+    return PullFinding(
+        Condition(failed.assignment, Reason.ROLLED_BACK, message, since=failed.since, lines=lines),
+        ApplyFailure(failed.assignment, f"{message}; to retry: gitmesh pull --retry"),
+    )
 
 
 def container_errors(summary: ApplySummary) -> Iterator[ApplyFailure]:
@@ -142,7 +160,8 @@ def _health_condition(id_: str, sample: HealthSample, summary: ApplySummary, *, 
     """Return an unhealthy container's condition: a wait, or a failure if `timed_out`."""
     health, since = sample.health, summary.starting.get(id_, 0)
     reason = Reason.UNHEALTHY if timed_out and health.reason is Reason.STARTING else health.reason
-    prefix = "" if sample.container == module_of(id_) else f"({sample.container}) "
+    container = declared_name(sample.container)
+    prefix = "" if container == module_of(id_) else f"({container}) "
     why = health.why or "its health check has not passed"
     message = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
         reason, f"{_phrase_for_reason(reason)}: {why}"

@@ -20,6 +20,7 @@ _UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
 _WAIT_TEXTS = {
     Reason.AWAITS_BACKUP: ("a backup", "its upgrade"),
     Reason.AWAITS_IMAGE: ("its registry", "its image"),
+    Reason.UPDATING: ("its containers", "its update"),
     Reason.AWAITS_JOB: ("a job", "its start"),
 }
 """The `on` and `requirement` texts of the wait for each reason."""

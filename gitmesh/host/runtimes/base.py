@@ -136,6 +136,18 @@ class Runtime(Protocol):
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Create and start the container. Its files and directories already exist."""
 
+    def start_candidate(self, filled: FilledAssignment, slot: str) -> None:
+        """Start a slot that receives no traffic yet. `candidate_health` reports a failure."""
+
+    def candidate_health(self, filled: FilledAssignment, slot: str) -> Health:
+        """Check such a slot once. An unhealthy result includes its latest output."""
+
+    def switch(self, assignment: str, slot: str) -> None:
+        """Atomically send all new connections to the running `slot`, whose `items` are written."""
+
+    def has_connections(self, assignment: str, slot: str) -> bool:
+        """Return whether a client is still connected to the slot."""
+
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Stop and recreate the container in one operation that cannot be left half done."""
 

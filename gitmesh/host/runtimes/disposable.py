@@ -25,6 +25,7 @@ from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.podman import hosts_text
 from gitmesh.host.runtimes.run_options import build_run_options
 from gitmesh.host.runtimes.stable_address import forget_addresses_command
+from gitmesh.host.runtimes.traffic_switch import switched_hosts
 from gitmesh.host.runtimes.units import MeshOwner, mounted_host_paths, volume_name
 
 _SERVICE_OPTIONS = ("publish", "network-alias", "entrypoint", "tty", "interactive", "user")
@@ -97,7 +98,8 @@ def write_files(
 ) -> None:
     """Write the files of a temporary `container` under the name `unit`."""
     files = container_files(replace(filled, containers={unit: container}, jobs={}))
-    hosts = hosts_text({**filled.spec.hosts, **declaration.addresses}, container.spec.in_host_network)
+    addresses = {**filled.spec.hosts, **declaration.addresses, **switched_hosts(filled)}
+    hosts = hosts_text(addresses, container.spec.in_host_network)
     files[hosts_path(filled.id, unit)] = text_file(hosts, unit)
     root.make_directory(SECRETS, 0o700)
     for path, file in files.items():

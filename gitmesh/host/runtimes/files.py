@@ -136,6 +136,19 @@ class FilesRuntime:
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Do nothing: the description is already written."""
 
+    def start_candidate(self, filled: FilledAssignment, slot: str) -> None:
+        """Do nothing: descriptions are replaced in place."""
+
+    def candidate_health(self, filled: FilledAssignment, slot: str) -> Health:
+        return self.health(filled, slot)
+
+    def switch(self, assignment: str, slot: str) -> None:
+        """Do nothing: there is no traffic."""
+
+    def has_connections(self, assignment: str, slot: str) -> bool:
+        """Return False: no container runs."""
+        return False
+
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Do nothing: no container runs."""
 

@@ -7,6 +7,7 @@ import re
 import signal
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any
 
 from gitmesh.core.model.condition import Reason
@@ -60,6 +61,12 @@ def restart_times(unit: str) -> tuple[int, ...]:
 def last_lines(unit: str) -> tuple[str, ...]:
     """Return the last output lines of a job's last finished run. Raises `ContainerError`."""
     return _last_messages(each for each in _last_finished_run(_read_journal(unit)) if each.get("_PID") != "1")
+
+
+def current_lines(unit: str) -> tuple[str, ...]:
+    """Return the latest output lines of a running container. Raises `ContainerError`."""
+    entries = takewhile(lambda each: _systemd_message_id(each) != _STARTING, reversed(_read_journal(unit)))
+    return _last_messages(reversed([each for each in entries if "CONTAINER_NAME" in each]))
 
 
 def _last_messages(entries: Iterable[JournalEntry]) -> tuple[str, ...]:

@@ -23,7 +23,7 @@ _LISTINGS = (
     ("iptables", "--wait", "-t", "nat", "--list-rules"),
     ("nft", "list", "table", "inet", "netavark"),
 )
-_IPV6_LISTINGS = (("ip6tables", "--wait", "-t", "nat", "--list-rules"), _LISTINGS[1])
+_IPV6_LISTINGS = (("ip6tables", "--wait", "-t", "nat", "--list-rules"), ("nft", "list", "ruleset", "inet"))
 _DRIVER = Path("/run/containers/networks/firewall/firewall-driver")
 """The file in which netavark records its firewall driver, if it supports several."""
 _MASQUERADED = re.compile(r"(?:-A POSTROUTING -s|ip saddr) ([\d./]+) (?:.*-j (?:NETAVARK|CNI)-|jump nv_)")

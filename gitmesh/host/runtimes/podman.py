@@ -46,7 +46,7 @@ from gitmesh.host.node.programs import (
     stop_container,
     systemctl,
 )
-from gitmesh.host.runtimes import manual_changes, mounts, podman_state, subnets
+from gitmesh.host.runtimes import manual_changes, mounts, podman_state, subnets, traffic_switch
 from gitmesh.host.runtimes.base import (
     APPLIED_SINCE_BOOT,
     Runtime,
@@ -73,7 +73,13 @@ from gitmesh.host.runtimes.init_job_runner import (
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result, forget_failure, is_frequent
 from gitmesh.host.runtimes.job_units import job_files
-from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds, restart_times
+from gitmesh.host.runtimes.last_run import (
+    current_lines,
+    last_lines,
+    last_run,
+    last_run_seconds,
+    restart_times,
+)
 from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, receives_ipv6
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
 from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeTarget
@@ -87,6 +93,7 @@ from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.signals import send_signal
 from gitmesh.host.runtimes.units import (
     BOOT_DROP_INS,
+    PODMAN,
     MeshOwner,
     UnitPrinter,
     assignment_units,
@@ -170,8 +177,14 @@ class PodmanRuntime:
         }
         addresses = {**filled.spec.hosts, **self._declaration.addresses}
         for name, container in (dict(filled.containers) | jobs).items():
-            hosts = hosts_text(addresses, container.spec.in_host_network)
+            hosts = hosts_text(
+                addresses | traffic_switch.switched_hosts(filled, name), container.spec.in_host_network
+            )
             items[hosts_path(filled.id, name)] = text_file(hosts, name, applied=True)
+        for slot, container in filled.containers.items():
+            if container.spec.starts_first:
+                script = traffic_switch.script_text(PODMAN, self._owner.unit(filled.id), slot, container.spec)
+                items[traffic_switch.script_path(filled.id, slot)] = text_file(script, "", applied=True)
         return items
 
     def prepare(self) -> list[str]:
@@ -375,6 +388,33 @@ class PodmanRuntime:
         self._wait_for_dependencies(filled, filled.containers[container])
         self._start_or_restart("start", filled, container)
 
+    def start_candidate(self, filled: FilledAssignment, slot: str) -> None:
+        """Start the slot's service without waiting for other containers to become healthy."""
+        with suppress(ContainerError):  # systemd retries, and the health check reports the cause
+            self._start_or_restart("start", filled, slot)
+
+    def candidate_health(self, filled: FilledAssignment, slot: str) -> Health:
+        """Check the slot at its own address, and trigger a check that podman runs."""
+        instance = self._find_running(filled.id, slot)
+        if instance is not None and instance.tried:
+            run("podman", "healthcheck", "run", instance.id)
+            self._clear_cache()
+        health = self.health(filled, slot)
+        if health.reason is Reason.PORT_BLOCKED:  # the published ports still lead to the other slot
+            return Health(HealthState.HEALTHY)
+        if health.works or health.lines:
+            return health
+        return replace(health, lines=current_lines(self._owner.service(filled.id, slot)))
+
+    def switch(self, assignment: str, slot: str) -> None:
+        """Point the container's ports and virtual address at `slot`."""
+        traffic_switch.load_rules(assignment, slot, self._owner.unit(assignment, slot))
+
+    def has_connections(self, assignment: str, slot: str) -> bool:
+        """Return whether the slot has an inbound TCP connection."""
+        instance = self._find_running(assignment, slot)
+        return instance is not None and traffic_switch.has_inbound_connections(instance.pid)
+
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Wait for any start in progress, then restart the service, which reruns its init jobs."""
         refuse_second_writer(filled, container, self._installed_unit, self._declaration.root)
@@ -480,8 +520,9 @@ class PodmanRuntime:
         instance = self._find_running(filled.id, container)
         if instance is None:
             return ""
+        switched = self._restore_switch(filled, instance)
         if not filled.containers[container].spec.needs_ipv6 or receives_ipv6(instance.pid):
-            return self._reload_networks(filled, instance)
+            return self._reload_networks(filled, instance) or switched
         # Disconnect first: if the machine has lost IPv6, a reload would fail for both networks.
         network = self._owner.ipv6_network(filled.id)
         run("podman", "network", "disconnect", network, instance.id)
@@ -489,7 +530,20 @@ class PodmanRuntime:
         run("systemctl", "start", f"{network}-network.service")
         with suppress(ContainerError):  # `obstacles` reports the result
             run(f"/{CONNECT_SCRIPT}", network, instance.name)
+        self._restore_switch(filled, instance)
         return restored or ("the IPv6 network" if receives_ipv6(instance.pid) else "")
+
+    def _restore_switch(self, filled: FilledAssignment, instance: PodmanContainer) -> str:
+        """Reload the rules of a start-first container. Return their name if they had changed, or ""."""
+        if not filled.containers[instance.container].spec.starts_first:
+            return ""
+        try:
+            changed = traffic_switch.load_rules(filled.id, instance.container, instance.name)
+        except ContainerError:
+            if mounts.has_mounts(instance.pid):
+                raise
+            return ""  # it has just exited, which its health shows
+        return "gitmesh's forwarding rules" if changed else ""
 
     def _reload_networks(self, filled: FilledAssignment, instance: PodmanContainer) -> str:
         """Restore the container's NAT rules or DNS, if lost. Return the name of the restored part, or "".
@@ -509,6 +563,7 @@ class PodmanRuntime:
             # podman fails for containers in the host network but continues with the others.
             run("podman", "network", "reload", *(each.id for each in self._running_containers()))
             self._clear_cache()
+            self._restore_switch(filled, instance)  # the bridge may be new
             if not self._missing_network_part(filled, instance):
                 return lost
         self._root.write(failure_file, b"")

@@ -26,6 +26,7 @@ from gitmesh.host.node.routes import LOCAL_BRIDGES, ROUTES, default_interfaces
 from gitmesh.host.node.wireguard import INTERFACE
 from gitmesh.host.runtimes import dual_stack
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
+from gitmesh.host.runtimes.traffic_switch import SWITCH_RULES
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
 
 _RULES = "run/gitmesh-guard.nft"
@@ -65,12 +66,12 @@ table inet {table} {{
 END
 nft -f /{rules}
 """
-_RESTORE = f"-/bin/sh -c '! test -e /{_RULES} || nft -f /{_RULES}'"
+_RESTORE = f"-/bin/sh -c 'cat /{_RULES} /{SWITCH_RULES}/*.nft 2>/dev/null | nft -f -'"
 """Debian's nftables.service flushes all tables."""
 
 
 def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: str | None) -> dict[str, str]:
-    """Return the scripts and drop-ins by path, or nothing if the node has no port to filter.
+    """Return the scripts and drop-ins by path, or nothing if the node has no port to filter or switch.
 
     `tunnel` is the node's WireGuard address, if it has one.
     """
@@ -83,7 +84,8 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: s
             clients.setdefault(at, set()).add(bridges[id_])
     # A service that is paused or held may still use IPv6 after the declaration has dropped it.
     has_ipv6 = dual_stack.any_needs_ipv6(specs.values()) or Path("/", dual_stack.OWNS_FORWARDING).exists()
-    if not clients and tunnel is None and not has_ipv6:
+    switches = any(each.starts_first for spec in specs.values() for each in spec.containers.values())
+    if not clients and tunnel is None and not has_ipv6 and not switches:
         return {}
     own = [(id_, each) for id_, spec in sorted(specs.items()) for each in spec.guards if each.sources]
     sources = {(each.address, each.port): each.sources for _, each in own}
@@ -185,3 +187,4 @@ def install_guard(root: RootDir, files: Mapping[str, str]) -> None:
         run("nft", "delete", "table", "inet", GUARD_TABLE)
     for each in (_RULES, f"{_RULES}.lock", GUARD_SCRIPT):
         root.remove(each)
+    root.remove_directory(SWITCH_RULES)

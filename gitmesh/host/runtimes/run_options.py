@@ -52,6 +52,7 @@ def build_run_options(
     """
     spec = container.spec
     in_host_network = spec.in_host_network
+    published = () if in_host_network or spec.starts_first else spec.publish  # see `traffic_switch`
     options = [
         # gitmesh fetches the image beforehand. podman would pull it without credentials.
         ("pull", "never"),
@@ -59,7 +60,7 @@ def build_run_options(
         *(("env", f"{name}={value}") for name, value in sorted(container.env.items())),
         *_file_options(assignment, unit, container),
         *(_mount_option(path, mount, volume) for path, mount in sorted(spec.mounts.items())),
-        *(() if in_host_network else (each for port in spec.publish for each in _publish_options(port))),
+        *(each for port in published for each in _publish_options(port)),
         *_health_options(spec),
         *_passthrough_options(spec.plain),
     ]

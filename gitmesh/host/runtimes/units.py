@@ -22,6 +22,7 @@ from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.man_page import DOCUMENTATION
 from gitmesh.host.node.markers import Expectation
+from gitmesh.host.runtimes import traffic_switch
 from gitmesh.host.runtimes.base import job_unit_name
 from gitmesh.host.runtimes.dual_stack import subnet_of
 from gitmesh.host.runtimes.init_job_rerun import rerun_init_job_lines
@@ -183,6 +184,8 @@ def assignment_units(owner: MeshOwner, filled: FilledAssignment) -> Iterator[Uni
             network = _ipv6_network_unit(owner, filled.id)
             shared[network.name] = network
             unit = _joining_after_start(unit, network)
+        if container.spec.starts_first:  # last, because the rules need the IPv6 address
+            unit = replace(unit, service=(*unit.service, *traffic_switch.service_lines(filled.id, name)))
         containers.append(unit)
     yield from shared.values()
     yield from containers
@@ -267,7 +270,7 @@ def _container_unit(
     guarded = owner.guarded_directories(filled.id, places)
     stop_seconds = seconds(settings.get("stop", {}).get("within", "10s"))
     remove = f"{PODMAN} rm --volumes --force --ignore {owner.unit(filled.id, name)}"
-    keeps_address = bool(networks) and len(filled.containers) > 1
+    keeps_address = bool(networks) and (len(filled.containers) > 1 or container.spec.starts_first)
     return Unit(
         kind=UnitKind.CONTAINER,
         name=owner.unit(filled.id, name),

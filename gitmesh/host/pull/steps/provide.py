@@ -72,6 +72,7 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
         confirmed=confirmed,
         provision_result=provision_result,
         healthy=summary.stopped.union(summary.works),
+        outdated={each.assignment for each in summary.outcomes if each.deferred or each.updating},
     )
     granted = grant_accounts(node.root, bundle.declaration, succeeded)
     provision_result.failed += granted.failed

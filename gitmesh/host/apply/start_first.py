@@ -1,0 +1,206 @@
+"""Replace an assignment's start-first containers while the old ones keep serving.
+
+A *candidate* starts in the free slot. Once all candidates are healthy, traffic switches to them, and the old
+containers *drain* and stop. No step waits: each is recorded before it acts, and the next pull continues.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.frozen_text import SECRET_PART
+from gitmesh.core.model.health import (
+    AssignmentHealth,
+    HealthSample,
+    HealthWatch,
+    assess_health,
+    health_timeout,
+)
+from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.plan.compare import ContainerAction, Decision
+from gitmesh.fsops import RootDir
+from gitmesh.host.apply.health import with_early_failure
+from gitmesh.host.apply.overrides import has_moved_directory
+from gitmesh.host.apply.placement import Placement, place_files, prune
+from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.state import APPLYING, AppliedAssignment, Candidate, Drain, StateStore
+from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
+from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot
+from gitmesh.host.runtimes.units import start_dependencies
+
+
+class RejectedError(Exception):
+    """A candidate did not become healthy. `lines` is its last output."""
+
+    def __init__(self, why: str, lines: tuple[str, ...]) -> None:
+        super().__init__(why)
+        self.lines = lines
+
+
+def replaceable_slots(
+    filled: FilledAssignment, before: AppliedAssignment, decisions: Mapping[str, Decision]
+) -> list[str]:
+    """Return the serving slots to replace, or none if a candidate needs a change that stops something."""
+    slots = [name for name, each in filled.containers.items() if each.spec.starts_first]
+    changed = [each for each in slots if decisions[each].fate is ContainerAction.RECREATE]
+    if toggles_start_first(filled, before) or has_moved_directory(filled, before):
+        return []
+    created = [each.location for name, each in filled.directories.items() if name not in before.directories]
+    for slot in changed:
+        container = filled.containers[slot]
+        for mount in container.spec.mounts.values():
+            if any(is_at_or_below(mount.location, each) for each in created):
+                return []
+        for name in set(start_dependencies(filled, container)).difference(changed):
+            has_new_secret = any(part.startswith(SECRET_PART) for part in decisions[name].why)
+            if decisions[name].fate is ContainerAction.START or has_new_secret:
+                return []
+    return changed
+
+
+def toggles_start_first(filled: FilledAssignment, before: AppliedAssignment) -> bool:
+    """Return whether a container moves into or out of a slot, which changes the address of its name."""
+    added = {declared_name(each) for each in filled.containers.keys() - before.containers.keys()}
+    return any(declared_name(each) in added for each in before.containers)
+
+
+class Replacement:
+    """The start-first steps of one assignment. They save `record`, and raise `ContainerError` or OSError."""
+
+    def __init__(self, root: RootDir, runtime: Runtime, id_: str, record: AppliedAssignment) -> None:
+        self.record = record
+        self._root = root
+        self._runtime = runtime
+        self._id = id_
+
+    def start(self, filled: FilledAssignment, outgoing: Collection[str], now: int) -> None:
+        """Make the candidates for the `outgoing` slots run, and remove all other candidates."""
+        wanted = {other_slot(each): filled.containers[declared_name(each)].identity for each in outgoing}
+        if wanted.keys() & self.record.draining.keys():
+            wanted = {}  # the previous update still occupies a slot
+        for slot, candidate in self.record.candidates.items():
+            # After a reboot or a killed pull, the candidate does not run and gets its full time again.
+            if not wanted.get(slot) == candidate.identity == self._runtime.observe(self._id).get(slot):
+                self.stop(slot)
+        missing = sorted(wanted.keys() - self.record.candidates.keys())
+        if not missing:
+            return
+        future = in_slots(filled, self._slots_with(wanted))
+        items = {}
+        for path, item in (container_files(future) | dict(self._runtime.items(future))).items():
+            is_new_resource = not item.unit and path not in self.record.files
+            if item.unit in missing or is_new_resource:
+                items[path] = item
+        added = {slot: Candidate(wanted[slot], now) for slot in missing}
+        self.record = replace(self.record, candidates={**self.record.candidates, **added})
+        self._write(items)
+        self._runtime.reload_units()
+        for slot in missing:
+            self._runtime.start_candidate(future, slot)
+
+    def check(self, filled: FilledAssignment, now: int, *, is_excused: bool) -> bool:
+        """Return whether all candidates are healthy. Raises `RejectedError` unless `is_excused`."""
+        future = in_slots(filled, self._slots_with(self.record.candidates))
+        all_work = True
+        for slot, candidate in self.record.candidates.items():
+            health = self._runtime.candidate_health(future, slot)
+            if health.works:
+                continue
+            all_work = False
+            if is_excused or candidate.since > now:
+                restarted = {**self.record.candidates, slot: replace(candidate, since=now)}
+                self._save(replace(self.record, candidates=restarted))
+                continue
+            sample = HealthSample(slot, health, health_timeout(future.containers[slot].spec))
+            sample = replace(with_early_failure(self._runtime, future, sample), container=declared_name(slot))
+            started = HealthWatch(filled.digest, AssignmentHealth.STARTING, candidate.since)
+            watch = assess_health(started, filled.digest, [sample], now)
+            if watch.state is AssignmentHealth.FAILED:
+                raise RejectedError(watch.why, health.lines)
+        return all_work
+
+    def promote(self, filled: FilledAssignment, bundle: str) -> None:
+        """Record the candidates as serving. From here on, pulls finish the update and never undo it."""
+        containers, draining = dict(self.record.containers), dict(self.record.draining)
+        for slot in self.record.candidates:
+            container = filled.containers[declared_name(slot)]
+            containers[slot] = container.marks
+            containers.pop(other_slot(slot), None)
+            draining[other_slot(slot)] = Drain(container.spec.drain_seconds)
+        promoted = replace(
+            self.record,
+            digest=filled.digest,
+            bundle=bundle,
+            containers=containers,
+            edited=tuple(each for each in self.record.edited if each not in draining),
+            slots=self._slots_with(self.record.candidates),
+            candidates={},
+            draining=draining,
+        )
+        self._save(promoted)
+
+    def switch(self, filled: FilledAssignment, now: int) -> None:
+        """Send new connections to the promoted slots, and make those start at boot."""
+        due = {slot: each for slot, each in self.record.draining.items() if each.since is None}
+        if not due:
+            return
+        serving = in_slots(filled, self.record.slots)
+        self._write({path: item for path, item in self._runtime.items(serving).items() if not item.unit})
+        for slot in due:
+            if self._runtime.runs(self._id, other_slot(slot)):  # otherwise, its start switches
+                self._runtime.switch(self._id, other_slot(slot))
+        begun = {slot: replace(each, since=now) for slot, each in due.items()}
+        self._save(replace(self.record, draining={**self.record.draining, **begun}))
+
+    def stop_drained(self, now: int) -> None:
+        """Stop the replaced slots that have no connections left, or no time."""
+        for slot, drain in self.record.draining.items():
+            if drain.since is not None:
+                has_time = 0 <= now - drain.since < drain.seconds
+                if not has_time or not self._runtime.has_connections(self._id, slot):
+                    self.stop(slot)
+
+    def stop(self, slot: str) -> None:
+        """Stop a slot that does not serve, and remove its unit, files and secrets."""
+        self._runtime.stop(self._id, slot)
+        record, placement = self.record, Placement()
+        files = files_of_slot(record.files, self._id, slot)
+        prune(self._root, files, placement)
+        _raise_failure(placement)
+        remaining = replace(
+            record,
+            files={path: mark for path, mark in record.files.items() if path not in files},
+            candidates={name: each for name, each in record.candidates.items() if name != slot},
+            draining={name: each for name, each in record.draining.items() if name != slot},
+        )
+        self._save(remaining)
+        self._runtime.reload_units()
+
+    def undo(self) -> None:
+        """Remove the candidates, and forget any request to restart the containers that they would replace."""
+        edited = tuple(each for each in self.record.edited if each not in self.record.slots.values())
+        self.record = replace(self.record, edited=edited)
+        for slot in self.record.candidates:
+            self.stop(slot)
+
+    def _slots_with(self, candidates: Collection[str]) -> dict[str, str]:
+        return {**self.record.slots, **{declared_name(each): each for each in candidates}}
+
+    def _write(self, items: Mapping[str, RuntimeFile]) -> None:
+        marks = {path: item.mark for path, item in items.items()}
+        self._save(replace(self.record, files={**self.record.files, **marks}))
+        placement = Placement()
+        place_files(self._root, items, AppliedAssignment(APPLYING), placement, booted=False)
+        _raise_failure(placement)
+
+    def _save(self, record: AppliedAssignment) -> None:
+        StateStore(self._root).save_assignment(self._id, record)
+        self.record = record
+
+
+def _raise_failure(placement: Placement) -> None:
+    for path, why in placement.failed.items():
+        raise ContainerError(f"{path} {why}")

@@ -1,0 +1,159 @@
+"""Sends a start-first container's traffic to the slot that serves it.
+
+podman cannot hand a published port to another container, so a script forwards the ports with nftables
+instead. Its rules change in one transaction, and established connections stay with their container. The
+units of both slots run the script, so it follows crashes and reboots without gitmesh.
+
+The assignment's other containers reach the slot through a virtual address in their /etc/hosts. DNS would not
+do, because programs such as nginx resolve names only at start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+from gitmesh.core.model.declaration import DUAL_STACK, ContainerSpec
+from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.programs import ContainerError, run
+from gitmesh.host.runtimes.base import FILES
+from gitmesh.host.runtimes.slots import declared_name
+
+SWITCH_RULES = "run/gitmesh-switch"
+"""The folder with the loaded rules, from which they are restored after a firewall reload."""
+_PRIORITY = -105
+"""After the port guard, and before podman's rules."""
+_ALL_ADDRESSES = ("0.0.0.0", DUAL_STACK)  # noqa: S104 - only compared
+_SCRIPT = """\
+# Written by gitmesh. Usage: up|down CONTAINER. Only the serving container has an effect.
+set -e
+test "$2" = {container} || exit 0
+mkdir -p /{folder}
+exec 9</{folder}
+flock 9
+# A switch may have replaced this file during the wait.
+grep -qF "= {container} " "$0" || exit 0
+rules=/{folder}/{table}.nft
+if test "$1" = down; then
+  rm -f $rules
+  exec nft 'table inet {table}; delete table inet {table}'
+fi
+set -- $({podman} container inspect --format '{addresses}' {container} 9<&-)
+address=${{1:?{container} has no address}} length=$2 ipv6=$3
+bridge=$({podman} network inspect --format '{{{{.NetworkInterface}}}}' {network} 9<&-)
+{route_loopback}
+before=$(nft list table inet {table} 2>/dev/null || true)
+cat >$rules.new <<END
+table inet {table}
+flush table inet {table}
+table inet {table} {{
+  chain ports {{
+    {ports}
+  }}
+  chain incoming {{
+    type nat hook prerouting priority {priority}
+    iifname "$bridge" ip daddr {virtual} dnat ip to $address
+    ip daddr 127.0.0.0/8 return
+    jump ports
+  }}
+  chain from_host {{
+    type nat hook output priority {priority}
+    jump ports
+  }}
+  chain hairpin {{
+    type nat hook postrouting priority 95
+    ct status dnat ip daddr $address ip saddr 127.0.0.0/8 masquerade
+    ct status dnat ip daddr $address ip saddr $address/$length masquerade
+  }}
+}}
+END
+nft -f $rules.new
+mv $rules.new $rules
+test "$before" = "$(nft list table inet {table})" || echo changed
+"""
+_ADDRESSES = (
+    "{{range .NetworkSettings.Networks}}{{if .IPAddress}}{{.IPAddress}} {{.IPPrefixLen}} {{end}}{{end}}"
+    "{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}} {{end}}"
+)
+_ROUTE_LOOPBACK = "echo 1 >/proc/sys/net/ipv4/conf/$bridge/route_localnet"
+_LISTENING, _FINISHED = "0A", ("05", "06", "07")
+"""TCP states in /proc/net/tcp. In FIN_WAIT2, TIME_WAIT and CLOSE, the whole response has been delivered."""
+
+
+def script_path(assignment: str, slot: str) -> str:
+    """Return the root-relative path of the script that both slots share."""
+    return f"{FILES}/{assignment}/{declared_name(slot)}.switch"
+
+
+def script_text(podman: str, network: str, slot: str, spec: ContainerSpec) -> str:
+    """Return the script that makes `slot` serve. `network` is the name of the assignment's network."""
+    on_loopback = any(each.address in ("127.0.0.1", *_ALL_ADDRESSES) for each in spec.publish)
+    return _SCRIPT.format(
+        podman=podman,
+        network=network,
+        container=f"{network}.{slot}",
+        table=f"gitmesh.{network}.{declared_name(slot)}",
+        folder=SWITCH_RULES,
+        addresses=_ADDRESSES,
+        route_loopback=_ROUTE_LOOPBACK if on_loopback else "",
+        priority=_PRIORITY,
+        virtual=_virtual_address(declared_name(slot)),
+        ports="\n    ".join(_port_rules(spec)),
+    )
+
+
+def _port_rules(spec: ContainerSpec) -> Iterator[str]:
+    for each in spec.publish:
+        target = "fib daddr type local" if each.address in _ALL_ADDRESSES else f"ip daddr {each.address}"
+        match = f"{target} tcp dport {each.port}"
+        yield f"meta nfproto ipv4 {match} dnat ip to $address:{each.listens}"
+        if each.address == DUAL_STACK:
+            yield f"${{ipv6:+meta nfproto ipv6 {match} dnat ip6 to [$ipv6]:{each.listens}}}"
+
+
+def service_lines(assignment: str, slot: str) -> Iterator[tuple[str, str]]:
+    """Yield the lines that run the script. If it fails, the next pull runs it again and reports why."""
+    yield "ExecStartPost", f"-/bin/sh /{script_path(assignment, slot)} up %N"
+    yield "ExecStopPost", f"-/bin/sh /{script_path(assignment, slot)} down %N"
+
+
+def load_rules(assignment: str, slot: str, container: str) -> bool:
+    """Run the script for the podman `container`. Return whether rules changed, or raise `ContainerError`."""
+    done = run("sh", f"/{script_path(assignment, slot)}", "up", container)
+    if done.returncode:
+        why = done.stderr.strip().partition("\n")[0]
+        raise ContainerError(f"cannot forward its traffic with nftables: {why}")
+    return bool(done.stdout)
+
+
+def switched_hosts(filled: FilledAssignment, reader: str = "") -> dict[str, str]:
+    """Return the /etc/hosts entries by which the container `reader` finds the start-first containers."""
+    hosts = {}
+    for slot, container in filled.containers.items():
+        if container.spec.starts_first:
+            name = declared_name(slot)
+            hosts[name] = "127.0.0.1" if slot == reader else _virtual_address(name)
+    return hosts
+
+
+def _virtual_address(name: str) -> str:
+    """Return a fixed address from the range that RFC 2544 reserves for benchmarks."""
+    digest = sha256(name.encode()).digest()
+    return f"198.19.{digest[0]}.{digest[1]}"
+
+
+def has_inbound_connections(pid: int) -> bool:
+    """Return whether another host is connected to a TCP port in the network namespace of `pid`."""
+    sockets = []
+    for table in ("tcp", "tcp6"):
+        with suppress(OSError):  # the process has exited, or the kernel has no IPv6
+            rows = Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]
+            sockets += [row.split()[1:4] for row in rows]
+    ports = {local.partition(":")[2] for local, _, state in sockets if state == _LISTENING}
+    for local, remote, state in sockets:
+        address, _, port = local.partition(":")
+        if port in ports and state not in (_LISTENING, *_FINISHED) and not remote.startswith(address):
+            return True
+    return False

@@ -1,0 +1,218 @@
+"""A start-first update keeps one healthy version serving at every step."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration
+from gitmesh.core.model.health import Health, HealthState
+from gitmesh.host.apply.summary import ApplySummary
+from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.pull.conditions import apply_conditions
+from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
+from tests.host.fake_node import SECRETS, record_operations
+from tests.host.sample_declaration import APP, DATABASE, DECLARATION, PASSWORD, rotated, with_assignment
+
+ID = "app@athens"
+
+
+class SwitchingRuntime(HealthRuntime):
+    """A runtime that tracks the slot with the traffic. Replaced slots have clients while it is `busy`."""
+
+    starts_containers = True
+    serving = "web_a"
+    busy = False
+
+    def runs(self, assignment: str, container: str) -> bool:
+        return container in self.running.get(assignment, {})
+
+    def stop(self, assignment: str, container: str) -> None:
+        if self.runs(assignment, container):
+            super().stop(assignment, container)
+
+    def start_candidate(self, filled: FilledAssignment, slot: str) -> None:
+        self.start(filled, slot)
+
+    def switch(self, assignment: str, slot: str) -> None:
+        self.asked.append(f"switch {slot}")
+        self.serving = slot
+
+    def has_connections(self, assignment: str, slot: str) -> bool:
+        return self.busy
+
+
+class SwitchingNode(RollbackNode):
+    """A node that serves version 1."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self.runtime: SwitchingRuntime = SwitchingRuntime(self.root)
+        self.pull(1, 0)
+
+    def pull(self, number: int, now: int) -> list[str]:
+        self.summary = self.settle(number, version(number), now)
+        return self.runtime.take()
+
+    def make_unhealthy(self, *numbers: int) -> None:
+        self.runtime.ill = frozenset(("serve", str(each)) for each in numbers)
+
+
+def version(number: int, update: str = "start-first") -> Declaration:
+    web = ContainerSpec(
+        "docker.io/app:1@sha256:2",
+        command=("serve", str(number)),
+        files={"/password": APP.containers["web"].files["/run/secrets/password"]},
+        health={"tcp": 80, "within": "60s"},
+        plain={"update": update},
+    )
+    worker = ContainerSpec(web.image, command=("work", str(number)))
+    return replace(
+        DECLARATION, assignments={ID: AssignmentSpec("app", containers={"web": web, "worker": worker})}
+    )
+
+
+def reasons(summary: ApplySummary) -> list[Reason]:
+    return [each.condition.reason for each in apply_conditions(version(1), summary)]
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[SwitchingNode]:
+    made = SwitchingNode(tmp_path)
+    yield made
+    made.root.close()
+
+
+@pytest.mark.parametrize("reaches_limit", [False, True])
+def test_update_starts_checks_switches_drains_and_stops(node: SwitchingNode, reaches_limit: bool) -> None:
+    node.runtime.busy = True
+    node.make_unhealthy(2)
+    assert node.pull(2, 100) == ["start web_b"]
+    assert node.pull(2, 110) == []
+    assert reasons(node.summary) == [Reason.UPDATING]
+    node.make_unhealthy()
+    assert node.pull(2, 120) == ["switch web_b", "stop worker", "start worker"]
+    assert not node.summary.outcomes[0].drifted
+    assert not record_operations(lambda: node.pull(2, 149))
+    assert reasons(node.summary) == [Reason.UPDATING]
+    node.runtime.busy = reaches_limit
+    assert node.pull(2, 150 if reaches_limit else 149) == ["stop web_a"]
+    assert reasons(node.summary) == []
+    assert not list(node.path.rglob("web_a*"))
+
+
+def test_unhealthy_release_is_rejected_once(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    assert node.pull(2, 160) == ["stop web_b"]
+    assert node.pull(2, 900) == []
+    assert reasons(node.summary) == [Reason.ROLLED_BACK]
+    assert not list(node.path.rglob("web_b*"))
+
+
+def test_crashing_release_is_rejected_early_with_its_output(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.runtime.symptom = Health(HealthState.UNHEALTHY, "exited", Reason.CONTAINER_ENDED, ("ImportError",))
+    node.pull(2, 100)
+    node.runtime.restarts = (105, 110, 115)
+    assert node.pull(2, 116) == ["stop web_b"]
+    assert [each.condition.lines for each in apply_conditions(version(2), node.summary)] == [("ImportError",)]
+
+
+def test_provider_outage_does_not_reject_a_release(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    node.settle(2, version(2), 500, reachable=False)
+    assert node.pull(2, 510) == []
+
+
+def test_newer_commit_replaces_the_candidate_but_waits_for_a_drain(node: SwitchingNode) -> None:
+    node.runtime.busy = True
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    assert node.pull(3, 101)[:3] == ["stop web_b", "start web_b", "switch web_b"]
+    assert node.pull(4, 102) == []
+    assert node.pull(4, 131) == ["stop web_a"]
+    assert node.pull(4, 132)[:2] == ["start web_a", "switch web_a"]
+
+
+def test_failed_rotation_keeps_the_old_container_and_its_password(node: SwitchingNode) -> None:
+    node.make_unhealthy(1)
+    for now in (100, 160, 300):
+        summary = node.settle(2, version(1), now, rotated(DATABASE, "the next password"))
+        assert summary.outcomes[0].deferred
+    assert node.runtime.take() == ["start web_b", "stop web_b"]
+    assert reasons(summary) == [Reason.ROLLED_BACK]
+    assert (node.path / SECRETS / ID / "web_a/password").read_text() == PASSWORD
+
+
+def test_failing_worker_is_rolled_back_without_an_interruption(node: SwitchingNode) -> None:
+    node.runtime.ill = frozenset({("work", "2")})
+    node.pull(2, 100)
+    assert node.pull(2, 300) == ["start web_a", "switch web_a", "stop worker", "start worker", "stop web_b"]
+    assert node.bundle() == "1-x"
+
+
+def test_container_that_is_down_is_replaced_in_place(node: SwitchingNode) -> None:
+    del node.runtime.running[ID]["web_a"]
+    assert node.pull(2, 100) == ["stop worker", "start web_a", "start worker"]
+
+
+@pytest.mark.parametrize("has_switched", [False, True])
+@pytest.mark.parametrize(
+    ("declaration", "remaining"),
+    [
+        (version(3, "stop-first"), {"web", "worker"}),
+        (with_assignment(version(2), ID, stopped=True), set()),
+        (replace(DECLARATION, assignments={}), set()),
+    ],
+    ids=["stop-first", "stopped", "removed"],
+)
+def test_both_slots_are_removed_mid_update(
+    node: SwitchingNode, declaration: Declaration, remaining: set[str], has_switched: bool
+) -> None:
+    node.runtime.busy = True
+    node.make_unhealthy(*(() if has_switched else (2,)))
+    node.pull(2, 100)
+    assert reasons(node.settle(3, declaration, 101)) == []
+    assert node.runtime.running[ID].keys() == remaining
+    assert not list(node.path.rglob("web_*"))
+
+
+@pytest.mark.parametrize("is_healthy", [True, False])
+def test_pull_can_be_killed_at_any_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_healthy: bool
+) -> None:
+    steps_left = -1
+
+    def kill_when_due(operation: str, path: str) -> None:
+        nonlocal steps_left
+        if operation == "rename":
+            steps_left -= 1
+            if steps_left == 0:
+                raise KeyboardInterrupt
+
+    monkeypatch.setattr(fsops, "fault", kill_when_due)
+    serving, other = ("web_b", "web_a") if is_healthy else ("web_a", "web_b")
+    for step in count(1):
+        (tmp_path / str(step)).mkdir()
+        node, steps_left = SwitchingNode(tmp_path / str(step)), step
+        node.make_unhealthy(*(() if is_healthy else (2,)))
+        for now in (100, 200, 300, 400):
+            with suppress(KeyboardInterrupt):
+                node.pull(2, now)
+            assert node.runtime.runs(ID, node.runtime.serving)
+        assert (node.runtime.serving, node.runtime.running[ID].keys()) == (serving, {serving, "worker"})
+        assert node.bundle() == ("2-x" if is_healthy else "1-x")
+        assert not list(node.path.rglob(f"{other}*"))
+        node.root.close()
+        if steps_left > 0:
+            break
+    assert step > 5
