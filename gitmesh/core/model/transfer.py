@@ -144,6 +144,8 @@ class TransferProgress(Struct, frozen=True, kw_only=True):
     kept: Mapping[str, str] = field(default_factory=dict)
     relayed: Mapping[str, int] | None = None
     """By part, the batches that a restore's leader has offered or a provider has stored (format 0.4.0)."""
+    replaced: Mapping[str, int] | None = None
+    """By bucket that a restore changes only in part, the live bytes that it replaces (format 0.4.0)."""
 
 
 def restore_id(identity: str, request: int) -> str:

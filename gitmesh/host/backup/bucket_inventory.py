@@ -20,7 +20,7 @@ CREATE TABLE IF NOT EXISTS segments (
     id INTEGER PRIMARY KEY AUTOINCREMENT, size INT, objects INT, content INT
 );
 CREATE TABLE IF NOT EXISTS objects (
-    name TEXT PRIMARY KEY, version TEXT, size INT, segment INT, metadata BLOB, checked REAL
+    name TEXT PRIMARY KEY, version TEXT, size INT, segment INT, metadata BLOB, checked REAL, digest TEXT
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS by_segment ON objects (segment);
 """
@@ -106,9 +106,9 @@ class BucketInventory:
         """Return a number that no committed segment has ever had."""
         return self._execute("INSERT INTO segments DEFAULT VALUES").lastrowid or 0
 
-    def add(self, segment: int, saved: ListedObject, metadata: bytes) -> None:
-        row = [*saved, segment, _digest(metadata), time.time()]
-        self._execute("INSERT INTO objects VALUES (?, ?, ?, ?, ?, ?)", row)
+    def add(self, segment: int, saved: ListedObject, metadata: bytes, digest: str) -> None:
+        row = [*saved, segment, _digest(metadata), time.time(), digest]
+        self._execute("INSERT INTO objects VALUES (?, ?, ?, ?, ?, ?, ?)", row)
 
     def end_segment(self, segment: int, size: int) -> None:
         self._execute(
@@ -125,7 +125,7 @@ class BucketInventory:
         return int(self._execute("SELECT count(*) FROM objects").fetchone()[0])
 
     def index(self) -> Iterator[IndexedObject]:
-        for row in self._execute("SELECT segment, name, size FROM objects ORDER BY segment, name"):
+        for row in self._execute("SELECT segment, name, size, digest FROM objects ORDER BY segment, name"):
             yield IndexedObject(*row)
 
 

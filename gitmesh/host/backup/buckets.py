@@ -32,7 +32,7 @@ from gitmesh.host.backup.bucket_inventory import BucketInventory, ListedObject
 from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.points import PART_TAG
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved
-from gitmesh.host.data.drivers.bucket_archive import ArchiveWriter, add_object, object_metadata
+from gitmesh.host.data.drivers.bucket_archive import ArchiveWriter, add_object, object_digest, object_metadata
 from gitmesh.host.data.drivers.bucket_index import INDEX, segment_name
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.trust.secret import Secret
@@ -129,7 +129,9 @@ class SegmentedBucket:
                 if each.size >= spare_bytes(self._folder):
                     raise StoppedError
                 if entry := add_object(archive, client, self._bucket, each.name):
-                    self._inventory.add(segment, each._replace(size=entry.file_size), entry.comment)
+                    with archive.open(entry) as content:
+                        digest = object_digest(entry.comment, content)
+                    self._inventory.add(segment, each._replace(size=entry.file_size), entry.comment, digest)
                 self._downloaded += each.size
                 if self._downloaded - started >= SEGMENT_BYTES:
                     break

@@ -5,19 +5,21 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.core.model.backup import Manifest
 from gitmesh.core.model.transfer import Storage
+from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, ResourceGoneError, SignInError
 from gitmesh.host.backup.batches import Extent, RestoreBatch, divide, list_entries, measure
-from gitmesh.host.backup.download import download, download_batches, merge
+from gitmesh.host.backup.download import RESULT, download, download_batches, merge
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of
-from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
+from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, literal_pattern
 from gitmesh.host.data.drivers.base import (
     DUMP,
     DownloadError,
@@ -26,12 +28,16 @@ from gitmesh.host.data.drivers.base import (
     PartContext,
     TransferError,
 )
+from gitmesh.host.data.drivers.bucket_index import INDEX
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.data.journal import TRANSFERS, load_state, save_state
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import without_secrets
 from gitmesh.host.node.disks import has_free_space, mount_of
+
+if TYPE_CHECKING:
+    from gitmesh.host.backup.bucket_difference import BucketDifference
 
 _UNPACKED = ".gitmesh.staging-point"
 BUCKET_BATCH_BYTES = 1 << 30
@@ -51,7 +57,7 @@ class PointSource(Struct, frozen=True):
 
     def extent(self) -> Extent:
         """Return the space that the part occupies, without downloading its content."""
-        root, file = self.context.root, f"{self._parts_folder}/{self.context.part.name}/extent.json"
+        root, file = self.context.root, self._state_file("extent")
         extent = load_state(root, file, Extent)
         if extent is None:
             with self._opened() as (repository, manifest):
@@ -70,9 +76,42 @@ class PointSource(Struct, frozen=True):
             folder.remove_tree(_UNPACKED)
         return into
 
+    def compare_bucket(self) -> int | None:
+        """Narrow `extent` and `bucket_batches` to what the live bucket lacks, and return the replaced bytes.
+
+        Return None if the whole bucket must be restored.
+        """
+        root = self.context.root
+        for name in ("extent", "batches"):  # an interrupted call may have narrowed them
+            root.remove(self._state_file(name))
+        with self._opened() as (repository, manifest), self._difference() as difference:
+            bucket = manifest.buckets[self._saved_name(manifest)]
+            try:
+                if not bucket.snapshot or not self._read_live(difference):
+                    return None
+            except (ResourceGoneError, SignInError):  # as on a new server
+                return None
+            except (BackendDownError, BackendTimeoutError) as error:
+                raise NotYetError(f"waiting for the bucket's provider: {error}") from None
+            with repository.stream("dump", "--no-lock", bucket.snapshot, f"{bucket.path}/{INDEX}") as index:
+                difference.read_saved(index)
+            save_state(root, self._state_file("batches"), self._select(difference.compare(late=False)))
+            save_state(root, self._state_file("extent"), difference.needed_extent())
+            return difference.replaced_bytes()
+
+    def export_late_changes(self, work: Path) -> None:
+        """Like `export_batch`, for the objects that the application changed after `compare_bucket`."""
+        with self._difference() as difference:
+            if self._read_live(difference) is None:
+                raise TransferError(f"the backup key of {self.context.part.name} was withdrawn")
+            batches = self._select(difference.compare(late=True))
+        with fsops.RootDir(work.parent) as folder:
+            folder.remove_tree(work.name)  # an interrupted call may have had other batches
+        self._export_batches(batches, work)
+
     def bucket_batches(self) -> tuple[RestoreBatch, ...]:
         """Return the batches of a bucket that is saved in segments, and none for any other part."""
-        root, file = self.context.root, f"{self._parts_folder}/{self.context.part.name}/batches.json"
+        root, file = self.context.root, self._state_file("batches")
         batches = load_state(root, file, tuple[RestoreBatch, ...])
         if batches is None:
             with self._opened() as (repository, manifest):
@@ -90,20 +129,70 @@ class PointSource(Struct, frozen=True):
 
     def export_batch(self, index: int, work: Path) -> None:
         """Download one of `bucket_batches` to the folder `RESULT` in `work`."""
-        batches = self.bucket_batches()
-        before = sum(each.size for each in batches[:index])
+        self._export_batch(self.bucket_batches(), index, work)
+
+    def _export_batch(self, batches: tuple[RestoreBatch, ...], index: int, work: Path) -> None:
+        batch = batches[index]
+        before, total = sum(each.size for each in batches[:index]), sum(each.size for each in batches)
         fsops.make_directory(work, 0o700)
         with self._opened() as (repository, _), watch_restore(work, disk_alone=True):
-            download_batches(repository, [batches[index]], work, lambda done: self._show(before + done))
+            if batch.patterns:
+                download_batches(repository, [batch], work, lambda done: self._show(before + done, total))
+            if self.context.replaced_bytes is not None:
+                fsops.make_directory(work / RESULT, 0o700)
+                with self._difference() as difference:
+                    difference.trim_segments(work / RESULT)
+                    if index == len(batches) - 1:
+                        difference.write_lists(work / RESULT)
         run_to_end("sync", "--file-system", str(work))
-        self._show(before + batches[index].size)
+        self._show(before + batch.size, total)
 
-    def _show(self, written: int) -> None:
-        name, size = self.context.part.name, self.extent().size
+    def _export_batches(self, batches: tuple[RestoreBatch, ...], work: Path) -> Path:
+        for index in range(len(batches)):
+            self._export_batch(batches, index, work / str(index))
+            merge(work / str(index) / RESULT, work / RESULT)
+        return work / RESULT
+
+    def _difference(self) -> closing[BucketDifference]:
+        from gitmesh.host.backup.bucket_difference import BucketDifference  # load the client only if needed
+
+        return closing(BucketDifference(self.context.scratch / "difference.db"))
+
+    def _read_live(self, difference: BucketDifference) -> int | None:
+        """Read the live bucket and return the number of objects, or None if this node has no key for it."""
+        target, backup = self.context.part.target, self.bundle.declaration.backup
+        saved = backup.sets.get(self.context.transfer.assignment) if backup else None
+        for spec in saved.databases.values() if saved else ():
+            key = self.bundle.values.secrets.get(spec.password)
+            if key and (spec.provider, spec.name) == (target.provider, target.location):
+                return difference.read_live(spec, key.value, self.context.doing)
+        return None
+
+    def _select(self, segments: set[str]) -> tuple[RestoreBatch, ...]:
+        """Return the batches that download `segments`, or one without patterns if there are none."""
+        with self._opened() as (repository, manifest):
+            [(snapshot, path)] = self._sources(manifest)
+            batches = [RestoreBatch(snapshot, path)]
+            for entry in list_entries(repository, snapshot, path) if segments else ():
+                if Path(entry.path).name in segments:
+                    if batches[-1].size and batches[-1].size + entry.size > BUCKET_BATCH_BYTES:
+                        batches.append(RestoreBatch(snapshot, path))
+                    batches[-1].size += entry.size
+                    batches[-1].patterns += (literal_pattern(entry.path),)
+        return tuple(batches)
+
+    def _state_file(self, name: str) -> str:
+        return f"{self._parts_folder}/{self.context.part.name}/{name}.json"
+
+    def _show(self, written: int, size: int = 0) -> None:
+        name, size = self.context.part.name, size or self.extent().size
         done, total = min(written, size) // 10**6, size // 10**6
         self.context.doing(f"downloaded {done:,} of {total:,} MB of {name}, {total - done:,} MB remaining")
 
     def _download(self, into: Path) -> None:
+        if self.context.replaced_bytes is not None:
+            merge(self._export_batches(self.bucket_batches(), into / _UNPACKED), into)
+            return
         size = self.extent().size
         with self._opened() as (repository, manifest), watch_restore(into, disk_alone=True):
             restored = download(

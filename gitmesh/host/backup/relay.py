@@ -10,12 +10,14 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.transfer import Part, Storage, TransferProgress
 from gitmesh.fsops import RootDir, make_directory
-from gitmesh.host.backup.download import RESULT
+from gitmesh.host.backup.download import RESULT, merge
 from gitmesh.host.backup.point_source import PointSource
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.base import NoSpaceError
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.data.executor import Executor, RemoteExports
+
+_LATE = "late"
 
 
 def offer_next_batch(executor: Executor) -> bool:
@@ -50,16 +52,41 @@ def store_batches(executor: Executor, leader: TransferProgress, remote: RemoteEx
         count = leader.relayed[part.name]
         if count <= stored.setdefault(part.name, 0):
             continue
-        origin, _ = remote[part.name]
-        inbox = executor.target(executor.context(part)).inbox().absolute()
-        try:
-            with watch_restore(inbox, disk_alone=True):
-                rsync.add_files(replace(origin, data=f"{origin.data}/{count}/{RESULT}"), inbox)
-        except StoppedError as error:
-            raise NoSpaceError(str(error)) from None
-        rsync.run_to_end("sync", "--file-system", str(inbox))
+        _store_batch(executor, part, remote, str(count))
         stored[part.name] = count
     executor.record(relayed=stored)
+
+
+def offer_late_changes(executor: Executor) -> None:
+    """After the application has stopped, export what it changed in its buckets since their comparison."""
+    for part in executor.outgoing:
+        if part.name in (executor.journal.progress.replaced or {}):
+            _source(executor, part).export_late_changes(executor.export_folder(part) / _LATE)
+
+
+def stage_late_changes(executor: Executor, remote: RemoteExports) -> None:
+    """Add those changes to the staged buckets, while the restore can still be aborted."""
+    for part in executor.incoming:
+        if part.name not in (executor.journal.progress.replaced or {}):
+            continue
+        target = executor.target(executor.context(part))
+        if part.name in remote:
+            _store_batch(executor, part, remote, _LATE)
+        else:
+            _source(executor, part).export_late_changes(target.inbox() / _LATE)
+            merge(target.inbox() / _LATE / RESULT, target.inbox())
+        target.stage(final=True)
+
+
+def _store_batch(executor: Executor, part: Part, remote: RemoteExports, batch: str) -> None:
+    origin, _ = remote[part.name]
+    inbox = executor.target(executor.context(part)).inbox().absolute()
+    try:
+        with watch_restore(inbox, disk_alone=True):
+            rsync.add_files(replace(origin, data=f"{origin.data}/{batch}/{RESULT}"), inbox)
+    except StoppedError as error:
+        raise NoSpaceError(str(error)) from None
+    rsync.run_to_end("sync", "--file-system", str(inbox))
 
 
 def _size_at_provider(executor: Executor, part: Part) -> int:

@@ -31,21 +31,28 @@ class SpaceNeed(Struct, frozen=True):
 def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
     """Check the space once per attempt, before the first download. Afterwards, the disks are watched.
 
-    Only the leader can read the point, so a provider takes the sizes from its offer.
+    Only the leader can read the point, so a provider takes the sizes from its offer. The size of a
+    bucket is that of its difference from the point.
     """
     receipt = f"{TRANSFERS}/{executor.transfer.id}/parts/space.checked"
     if executor.root.exists(receipt):
         return
-    extents = {}
+    extents, replaced = {}, {}
     for part in (*executor.incoming, *executor.outgoing):
         if part.source.node != executor.node:
             if leader is None or leader.offer is None:
                 return
             extents[part] = Extent(leader.offer.sizes[part.name], 0)
+            replaced = dict(leader.replaced or {})
         elif isinstance(source := executor.source(executor.context(part)), PointSource):
-            extents[part] = source.extent()
+            if part.target.kind is Storage.BUCKET and (size := source.compare_bucket()) is not None:
+                replaced[part.name] = size
+            extent = extents[part] = source.extent()
             if part.target.kind is Storage.BUCKET and part in executor.outgoing:
                 extents[part] = Extent(source.largest_download(), 1)
+            elif part.name in replaced:  # a batch is trimmed after its download
+                extents[part] = Extent(extent.size + source.largest_download(), extent.entries)
+    executor.record(replaced=replaced or None)
     check_space(executor.transfer, _space_needs(executor, extents))
     executor.root.write(receipt, b"")
 

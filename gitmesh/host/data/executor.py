@@ -190,6 +190,7 @@ class Executor(Struct, kw_only=True):
             scratch=scratch,
             started=self.journal.started,
             doing=self.doing,
+            replaced_bytes=(self.journal.progress.replaced or {}).get(part.name),
         )
 
     def _save(self, **fields: Any) -> None:

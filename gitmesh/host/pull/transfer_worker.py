@@ -244,6 +244,10 @@ class _TransferWorker:
             return
         self._note("copying")
         self._shown_at = self._entered_at = time.monotonic()
+        if phase is Phase.RELEASED:
+            relay.offer_late_changes(executor)
+        elif phase is Phase.STAGED:
+            relay.stage_late_changes(executor, remote)
         # Let a running pull finish before the stop, or it would delay the report of that stop.
         stops = phase is Phase.STOPPED and executor.journal.writers
         with exclusive_lock(self._root.path / HOME) if stops else nullcontext():

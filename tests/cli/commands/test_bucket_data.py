@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from io import BytesIO
 
 import pytest
+from minio import Minio
+from minio.commonconfig import Tags
 
 from gitmesh.app.recover.lost_data import plan_lost_services
 from gitmesh.app.workspace.checkout import open_mesh
@@ -15,8 +18,9 @@ from gitmesh.core.model.backup import Point
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.adapters.s3_session import s3_session
-from gitmesh.host.backup import buckets, point_source
+from gitmesh.host.backup import buckets, point_source, relay, restore_space
 from gitmesh.host.data.drivers import rsync
+from gitmesh.host.data.drivers.bucket import _RESERVE_BYTES
 from gitmesh.host.data.drivers.bucket_archive import list_objects
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE
 from gitmesh.host.pull.mesh_backup import MeshBackup
@@ -215,3 +219,97 @@ def test_restored_bucket_may_exceed_the_scratch_space(site, request, monkeypatch
         assert state.progress.phase is TransferPhase.DONE, state.progress
         assert {name: client.get_object(BUCKET, name).read() for name in objects} == objects
         assert not list(world.root(provider).glob("var/lib/mesh/seaweedfs/*.staging-*"))
+
+
+class Killed(BaseException):
+    """Ends a pull without any error handling."""
+
+
+def damage(server, content):
+    """Overwrite an object's bytes in the server's volume."""
+    [volume] = (each for each in server.folder.rglob("*.dat") if content in each.read_bytes())
+    with volume.open("r+b") as file:
+        file.seek(file.read().index(content))
+        file.write(bytes(100))
+
+
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("site", ["athens", "sparta"], indirect=True)
+def test_restore_touches_only_the_difference(site, request, monkeypatch):
+    (world, server, _), provider = site, request.node.callspec.params["site"]
+    differing = ["changed", "damaged", "deleted", "file", "late", "tagged"]
+    saved = {name: os.urandom(5000) for name in (*differing, "folder/same")}
+    saved |= {"marker/": b"", "video": os.urandom(6 << 20)}
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 4)
+    monkeypatch.setattr(point_source, "BUCKET_BATCH_BYTES", 1)
+    put_object, offer_late_changes, check_space = (
+        Minio.put_object,
+        relay.offer_late_changes,
+        restore_space.check_space,
+    )
+    uploads, needs, kills = [], [], {"tagged", "deleted"}
+
+    def put(name, content):
+        put_object(client, BUCKET, name, BytesIO(content), len(content))
+
+    def read(bucket):
+        return {name: client.get_object(bucket, name).read() for name in list_objects(client, bucket)}
+
+    def write_before_the_stop(executor):
+        if executor.node == "athens":
+            client.remove_object(BUCKET, "late")
+            put("later", b"new")
+        offer_late_changes(executor)
+
+    def upload_or_die(client, bucket, name, *arguments, **options):
+        if name in kills:
+            kills.remove(name)
+            raise Killed
+        uploads.append((bucket, name))
+        return put_object(client, bucket, name, *arguments, **options)
+
+    def record_needs(transfer, found):
+        needs.extend(found)
+        check_space(transfer, needs)
+
+    with admin(world, "seaweedfs", server, provider) as client:
+        for name, content in saved.items():
+            put(name, content)
+        point = run_on(world, "athens")["point"]["id"]
+        world.pull("athens")
+        for name in ("deleted", "file"):
+            client.remove_object(BUCKET, name)
+        written = {
+            "changed": os.urandom(5000),
+            "file/a/b": b"1",
+            "folder/new": b"2",
+            "marker/new": b"3",
+            "folder/": b"",
+        }
+        for name, content in written.items():
+            put(name, content)
+        (tags := Tags.new_object_tags())["kind"] = "photo"
+        client.set_object_tags(BUCKET, "tagged", tags)
+        damage(server, saved["damaged"])
+        monkeypatch.setattr(relay, "offer_late_changes", write_before_the_stop)
+        monkeypatch.setattr(restore_space, "check_space", record_needs)
+        monkeypatch.setattr(Minio, "put_object", upload_or_die)
+
+        restore(world, f"--at={point}")
+        world.deploy()
+        for _ in range(15):
+            for node in sorted({"athens", provider}):
+                with suppress(Killed):
+                    world.pull(node)
+            if journal(world).settled:
+                break
+
+        assert journal(world).progress.phase is TransferPhase.DONE, journal(world).progress
+        assert not kills and {name for bucket, name in uploads if bucket == BUCKET} == set(differing)
+        assert max(each.size for each in needs) < _RESERVE_BYTES + 500_000
+        assert read(BUCKET) == saved and not client.get_object_tags(BUCKET, "tagged")
+        [kept] = contents(client).keys() - {BUCKET}
+        assert read(kept) == {**written, "later": b"new", "tagged": saved["tagged"]}
+        assert client.get_object_tags(kept, "tagged") == tags

@@ -62,6 +62,8 @@ class PartContext(Struct, frozen=True, kw_only=True):
     scratch: Path
     started: int
     doing: Callable[[str], None]
+    replaced_bytes: int | None = None
+    """How much of the live data is replaced, or None for all of it."""
 
     def remark(self, remarks: Iterable[str]) -> None:
         """Save warnings about what the promoted copy lacks, for status."""

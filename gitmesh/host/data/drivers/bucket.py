@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from minio import Minio
+from minio.datatypes import Object
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -28,10 +29,14 @@ from gitmesh.host.data.drivers.bucket_archive import (
     bucket_size,
     check_archive,
     copy_object,
+    delete_objects,
+    leaves_bucket,
     load_archive,
     make_empty_bucket,
+    read_digest,
     segments_of,
 )
+from gitmesh.host.data.drivers.bucket_index import REPLACED, IndexedObject, read_index
 from gitmesh.host.data.drivers.directory import is_mount_point, staging_path
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
@@ -72,13 +77,15 @@ class _Promotion(Struct, frozen=True):
     """The number of previous objects whose copies are on the server's disk."""
     sizes: tuple[int, ...] = ()
     """The size of each archive, for progress messages."""
+    kept_bytes: int = 0
 
 
 class BucketTarget(Struct, frozen=True):
     """A bucket that receives an archive or a folder of segments.
 
     Buckets cannot be renamed, so the staged copy is the verified archive. `promote` uploads it while the
-    application is stopped, and resumes after the last complete segment.
+    application is stopped, and resumes after the last complete segment. If the restore's leader has compared
+    the bucket with the point, only the objects in `REPLACED` are kept and deleted.
     """
 
     context: PartContext
@@ -104,6 +111,10 @@ class BucketTarget(Struct, frozen=True):
         return archive if archive.exists() else self.inbox()
 
     @property
+    def _is_partial(self) -> bool:
+        return self.context.replaced_bytes is not None
+
+    @property
     def _shares_disk(self) -> bool:
         return self.inbox().stat().st_dev == self._data_folder.stat().st_dev
 
@@ -112,10 +123,11 @@ class BucketTarget(Struct, frozen=True):
             if not SeaweedFS().has_account(self.backend, self._identity):
                 raise NotYetError(f"waiting for {self.context.part.target.provider} to create the key")
         received = sum(each.lstat().st_blocks * 512 for each in self.inbox().rglob("*"))
-        self._check_space(max(0, size - received) if self._shares_disk else size)
+        incoming = max(0, size - received) if self._shares_disk else size
+        self._check_space(self._kept_bytes() + incoming)
 
     def space_needed(self, size: int, files: int) -> dict[Path, int]:
-        kept, archive = self._live_bytes(), size // files if files else 0
+        kept, archive = self._kept_bytes(), size // files if files else 0
         return {self._data_folder: kept + size + archive + _RESERVE_BYTES}
 
     def inbox(self) -> Path:
@@ -138,10 +150,11 @@ class BucketTarget(Struct, frozen=True):
                 raise
             raise RehearsalError(str(error)) from None  # only a new attempt downloads it again
         sizes = [file.stat().st_size for file, _ in segments_of(dump)]
+        kept = sum(each.size for each in self._replaced()) if self._is_partial else self._kept_bytes()
         # On a shared disk, each uploaded segment makes room for the next.
-        self._check_space(max(sizes, default=0) if self._shares_disk else sum(sizes))
+        self._check_space(kept + (max(sizes, default=0) if self._shares_disk else sum(sizes)))
         run_to_end("sync", "--file-system", str(self.inbox()))
-        self.context.save(_Promotion(sizes=tuple(sizes)))
+        self.context.save(_Promotion(sizes=tuple(sizes), kept_bytes=kept))
 
     def promote(self) -> str | None:
         state, bucket = self.context.load(_Promotion), dns_label(self._identity)
@@ -151,8 +164,11 @@ class BucketTarget(Struct, frozen=True):
                 state = replace(state, started=True, kept=kept)
                 self.context.save(state)
             if not state.loaded:
-                self.context.doing(f"emptying the bucket {bucket}")
-                make_empty_bucket(client, bucket)
+                self.context.doing(f"deleting the previous objects from {bucket}")
+                if self._is_partial:
+                    delete_objects(client, bucket, (each.name for each in self._replaced()))
+                else:
+                    make_empty_bucket(client, bucket)
                 self._flush()
             for number, (file, names) in enumerate(segments_of(self._dump), start=1):
                 if number > state.loaded:
@@ -167,29 +183,48 @@ class BucketTarget(Struct, frozen=True):
     def discard(self) -> None:
         self.context.root.remove_tree(self._staging)
 
-    def _live_bytes(self) -> int:
+    def _replaced(self) -> Iterator[IndexedObject]:
+        file = self.inbox() / REPLACED
+        for each in read_index(file):
+            if file.is_symlink() or leaves_bucket(each.name):  # another node wrote the list
+                raise RehearsalError("the list of replaced objects is damaged")
+            yield each
+
+    def _previous_objects(self, client: Minio) -> Iterator[tuple[Object, bool]]:
+        """Yield each object to keep, and whether the comparison found it unreadable."""
+        bucket = dns_label(self._identity)
+        if self._is_partial:
+            return ((Object(bucket, each.name, size=each.size), not each.digest) for each in self._replaced())
+        return ((each, False) for each in client.list_objects(bucket, recursive=True))
+
+    def _kept_bytes(self) -> int:
+        if self.context.replaced_bytes is not None:
+            return self.context.replaced_bytes
         bucket = dns_label(self._identity)
         with _admin_session(self.backend) as client:
             return bucket_size(client, bucket) if client.bucket_exists(bucket) else 0
 
-    def _check_space(self, incoming: int) -> None:
-        """Raise `NoSpaceError` unless the server has room for `incoming` bytes and the kept objects."""
+    def _check_space(self, size: int) -> None:
+        """Raise `NoSpaceError` unless the server has room for `size` more bytes."""
         bucket, folder = dns_label(self._identity), self._data_folder
-        needed = self._live_bytes() + incoming + _RESERVE_BYTES
+        needed = size + _RESERVE_BYTES
         if not has_free_space(folder, needed, 0):
             raise NoSpaceError(f"the bucket {bucket} needs {needed // 10**6:,} MB free in {folder}")
 
     def _keep_previous(self, client: Minio, state: _Promotion) -> str:
-        """Copy the live objects to a new bucket, continuing from the last checkpoint."""
+        """Copy the previous objects to a new bucket, continuing from the last checkpoint."""
         kept = f"{self._identity}_until_{self.context.started}"
         source, target = dns_label(self._identity), dns_label(kept)
         if not state.copied:
             make_empty_bucket(client, target)
-        total = bucket_size(client, source)
+        total = state.kept_bytes if self._is_partial else bucket_size(client, source)
         done = flushed = 0
-        for number, each in enumerate(client.list_objects(source, recursive=True), start=1):
+        for number, (each, was_unreadable) in enumerate(self._previous_objects(client), start=1):
             done += each.size or 0
             if number <= state.copied:
+                continue
+            if was_unreadable and not read_digest(client, source, str(each.object_name)):
+                self.context.remark([f"{target} lacks the previous objects that were unreadable"])
                 continue
             copy_object(client, each, target)
             self._show(f"copying the previous objects to {target}", done, total)

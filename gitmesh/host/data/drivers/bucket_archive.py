@@ -5,23 +5,27 @@ Unlike a directory, the archive can hold any object name.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import math
+import os
 import shutil
 import string
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
+from copy import copy
 from itertools import groupby
 from pathlib import Path
-from typing import BinaryIO, cast
+from typing import IO, BinaryIO, cast
 from urllib.parse import quote
 from zipfile import BadZipFile, ZipFile, ZipInfo
 
 from minio import Minio
 from minio.commonconfig import Tags
 from minio.datatypes import Object
-from minio.error import S3Error
+from minio.error import InvalidResponseError, S3Error, ServerError
+from urllib3.exceptions import ProtocolError, ReadTimeoutError
 
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.bucket_index import INDEX, read_index, segment_name
@@ -79,12 +83,35 @@ def add_object(archive: ZipFile, client: Minio, bucket: str, name: str) -> ZipIn
             with archive.open(entry, "w", force_zip64=True) as file:
                 shutil.copyfileobj(response, file)
     except S3Error as error:
-        # An object that is still listed is unreadable.
-        listed = (each.object_name for each in client.list_objects(bucket, prefix=name))
-        if error.code != "NoSuchKey" or name in listed:
+        if not _is_deleted(client, bucket, name, error):
             raise
         return None
     return entry
+
+
+def _is_deleted(client: Minio, bucket: str, name: str, error: S3Error) -> bool:
+    # An object that is still listed is unreadable.
+    listed = (each.object_name for each in client.list_objects(bucket, prefix=name))
+    return error.code == "NoSuchKey" and name not in listed
+
+
+def object_digest(metadata: bytes, content: IO[bytes]) -> str:
+    digest = hashlib.sha256(metadata)
+    while chunk := content.read(1 << 20):
+        digest.update(chunk)
+    return digest.hexdigest()[:32]
+
+
+def read_digest(client: Minio, bucket: str, name: str) -> str:
+    """Return the digest of a live object, or an empty string if it is damaged or deleted."""
+    try:
+        with closing(client.get_object(bucket, name)) as response:
+            response.decode_content = False
+            metadata = object_metadata(client, bucket, name, response.headers)
+            return object_digest(metadata, cast("BinaryIO", response))
+    except (S3Error, ServerError, InvalidResponseError, ProtocolError, ReadTimeoutError):
+        next(client.list_objects(bucket, prefix=name), None)  # raises if the whole server has failed
+        return ""
 
 
 def object_metadata(client: Minio, bucket: str, name: str, received: Mapping[str, str]) -> bytes:
@@ -126,13 +153,48 @@ def load_archive(client: Minio, bucket: str, file: Path, names: list[str] | None
                 _upload(client, bucket, entry, cast("BinaryIO", content))
 
 
+def trim_archive(file: Path, names: list[str]) -> None:
+    """Atomically reduce an archive to the objects `names`."""
+    partial = file.with_suffix(".partial")
+    with _open_archive(file) as archive:
+        if len(archive.filelist) == len(names):
+            return
+        with partial.open("wb") as output:
+            with ZipFile(output, "w") as trimmed:
+                for entry in _entries(archive, names):
+                    with archive.open(entry) as content, trimmed.open(copy(entry), "w") as target:
+                        shutil.copyfileobj(content, target)
+            os.fsync(output.fileno())
+    partial.replace(file)
+
+
 def copy_object(client: Minio, source: Object, bucket: str) -> None:
-    """Stream a listed object into another `bucket`."""
+    """Stream a listed object into another `bucket`, unless it has been deleted."""
     entry = ZipInfo(str(source.object_name))
-    with closing(client.get_object(source.bucket_name, entry.filename)) as response:
-        entry.comment = object_metadata(client, source.bucket_name, entry.filename, response.headers)
-        entry.file_size, response.decode_content = source.size or 0, False
-        _upload(client, bucket, entry, cast("BinaryIO", response))
+    try:
+        with closing(client.get_object(source.bucket_name, entry.filename)) as response:
+            entry.comment = object_metadata(client, source.bucket_name, entry.filename, response.headers)
+            entry.file_size = int(response.headers.get("content-length", source.size or 0))
+            response.decode_content = False
+            _upload(client, bucket, entry, cast("BinaryIO", response))
+    except S3Error as error:
+        if not _is_deleted(client, source.bucket_name, entry.filename, error):
+            raise
+
+
+def delete_objects(client: Minio, bucket: str, names: Iterable[str]) -> None:
+    """Delete objects, and the emptied folders, which would block objects with their names."""
+    for parent, siblings in groupby(names, key=lambda name: name.rpartition("/")[0]):
+        for name in siblings:
+            client.remove_object(bucket, name)
+        folder = parent
+        while folder and next(client.list_objects(bucket, f"{folder}/"), None) is None:
+            client.remove_object(bucket, f"{folder}/")
+            folder = folder.rpartition("/")[0]
+
+
+def leaves_bucket(name: str) -> bool:
+    return ".." in name.replace("\\", "/").split("/")
 
 
 def make_empty_bucket(client: Minio, bucket: str) -> None:
@@ -182,7 +244,7 @@ def _open_archive(file: Path) -> Iterator[ZipFile]:
             raise BadZipFile
         with ZipFile(file) as archive:
             # Another node wrote the names, and the administrator uploads them.
-            if any(".." in name.replace("\\", "/").split("/") for name in archive.namelist()):
+            if any(map(leaves_bucket, archive.namelist())):
                 raise BadZipFile
             yield archive
     except (BadZipFile, EOFError, FileNotFoundError):

@@ -15,6 +15,8 @@ from msgspec import Struct
 from gitmesh.host.data.drivers.base import TransferError
 
 INDEX = "index.jsonl"
+REPLACED = "replaced.jsonl"
+"""The index of the live objects that a restore replaces or deletes, unless it replaces the whole bucket."""
 
 
 class IndexedObject(Struct, frozen=True):
@@ -23,6 +25,8 @@ class IndexedObject(Struct, frozen=True):
     segment: int
     name: str
     size: int
+    digest: str = ""
+    """The hash of the content, headers and tags, or empty if they could not be read."""
 
 
 def segment_name(segment: int) -> str:
