@@ -97,6 +97,8 @@ def build_summary(
         bad = history.bad.get(watch.digest if new is None else new.digest)
         done = outcomes.get(id_)
         deferred = done is not None and done.deferred
+        if bad is None and deferred and id_ in chosen.runs:  # a held version may have been rejected
+            bad = history.bad.get(chosen.runs[id_].digest)
         if bad is not None:
             containers = chosen.runs[id_].spec.containers if id_ in chosen.runs and not deferred else {}
             failing.append(

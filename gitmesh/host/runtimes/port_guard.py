@@ -26,7 +26,7 @@ from gitmesh.host.node.routes import LOCAL_BRIDGES, ROUTES, default_interfaces
 from gitmesh.host.node.wireguard import INTERFACE
 from gitmesh.host.runtimes import dual_stack
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE, lacks_guard_rules
-from gitmesh.host.runtimes.traffic_switch import SWITCH_RULES
+from gitmesh.host.runtimes.traffic_switch import RESTORE_SWITCHES, SWITCH_RULES
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
 
 _RULES = "run/gitmesh-guard.nft"
@@ -108,6 +108,8 @@ def guard_files(owner: MeshOwner, specs: Mapping[str, AssignmentSpec], tunnel: s
         direct="\n    ".join(direct),
         ipv6=dual_stack.GUARD_CHAINS if has_ipv6 else "",
     )
+    if switches:
+        script += RESTORE_SWITCHES
     hooks = {
         "nftables.service": "\n".join(
             f"Exec{each}={_RESTORE}" for each in ("StartPost", "Reload", "StopPost")

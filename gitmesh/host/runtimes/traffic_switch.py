@@ -23,6 +23,10 @@ from gitmesh.host.runtimes.slots import declared_name
 
 SWITCH_RULES = "run/gitmesh-switch"
 """The folder with the loaded rules, from which they are restored after a firewall reload."""
+RESTORE_SWITCHES = f"""\
+test ! -d /{SWITCH_RULES} || flock /{SWITCH_RULES} find /{SWITCH_RULES} -name '*.nft' -exec nft -f {{}} ';'
+"""
+"""A shell command that also covers the services that a pull leaves unchanged."""
 _PRIORITY = -105
 """After the port guard, and before podman's rules."""
 _ALL_ADDRESSES = ("0.0.0.0", DUAL_STACK)  # noqa: S104 - only compared
