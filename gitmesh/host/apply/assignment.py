@@ -28,7 +28,7 @@ from gitmesh.host.apply.placement import (
 )
 from gitmesh.host.apply.restart_groups import ContainerChanges
 from gitmesh.host.apply.result import ApplyResult, container_subject, try_step
-from gitmesh.host.apply.start_first import RejectedError, Replacement, replaceable_slots, toggles_start_first
+from gitmesh.host.apply.start_first import CandidateError, Replacement, replaceable_slots, toggles_start_first
 from gitmesh.host.apply.started_upgrades import check_revert, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment
@@ -78,7 +78,7 @@ class AssignmentUpdate:
         self.held = False
         """Whether a missing image, pending upgrade, foreign container or candidate blocks all changes."""
         self._deferred = self._updating = False
-        self._rejection: RejectedError | None = None
+        self._rejection: CandidateError | None = None
 
     def _observe(self) -> None:
         """Name each start-first container after its serving slot, and find the existing containers."""
@@ -166,7 +166,7 @@ class AssignmentUpdate:
                     replacement.promote(self.declared, bundle)
                     self.held = self._deferred = self._updating = False
                     self._started += candidates
-            except RejectedError as rejection:
+            except CandidateError as rejection:
                 replacement.undo()
                 self._updating = False
                 if self._before.digest == self.declared.digest:  # a restart failed, not a version

@@ -32,7 +32,7 @@ from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, 
 from gitmesh.host.runtimes.units import start_dependencies
 
 
-class RejectedError(Exception):
+class CandidateError(Exception):
     """A candidate did not become healthy. `lines` is its last output."""
 
     def __init__(self, why: str, lines: tuple[str, ...]) -> None:
@@ -102,7 +102,7 @@ class Replacement:
             self._runtime.start_candidate(future, slot)
 
     def check(self, filled: FilledAssignment, now: int, *, is_excused: bool) -> bool:
-        """Return whether all candidates are healthy. Raises `RejectedError` unless `is_excused`."""
+        """Return whether all candidates are healthy. Raises `CandidateError` unless `is_excused`."""
         future = in_slots(filled, self._slots_with(self.record.candidates))
         all_work = True
         for slot, candidate in self.record.candidates.items():
@@ -119,7 +119,7 @@ class Replacement:
             started = HealthWatch(filled.digest, AssignmentHealth.STARTING, candidate.since)
             watch = assess_health(started, filled.digest, [sample], now)
             if watch.state is AssignmentHealth.FAILED:
-                raise RejectedError(watch.why, health.lines)
+                raise CandidateError(watch.why, health.lines)
         return all_work
 
     def promote(self, filled: FilledAssignment, bundle: str) -> None:

@@ -607,3 +607,14 @@ def test_port_of_a_stopped_provider_is_not_contacted(its: FakeAdapter) -> None:
     )
     assert not (its.said or provided.inventories or provided.confirms or provided.failed)
     assert [each.requirement for each in provided.waiting] == [TO, OTHER]
+
+
+@pytest.mark.parametrize("has_old_container", [True, False])
+def test_rotation_waits_for_the_old_container(
+    monkeypatch: pytest.MonkeyPatch, has_old_container: bool
+) -> None:
+    monkeypatch.setattr(under_test, "authenticate", lambda *_, **__: None)
+    values, provided = Values({TO: replace(secret(1, 2, "b"), phase=Phase.MOVE)}), ProvisionResult()
+    outdated = ["gitea@athens"] if has_old_container else []
+    sign_in_all(READER, {"gitea@athens"}, values, confirmed={}, provision_result=provided, outdated=outdated)
+    assert (TO in provided.confirms) is not has_old_container

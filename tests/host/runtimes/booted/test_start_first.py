@@ -168,7 +168,7 @@ def test_candidate_gets_no_traffic_and_is_guarded_and_paused(site: Site) -> None
         template = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
         address = site.node.run("podman", "inspect", f"--format={template}", name).said.strip()
         assert site.get_from("app.sibling", f"{address}:8080") == version
-        assert not site.get_from("other.box", f"{address}:8080")
+        assert "refused" in site.get_from("other.box", f"{address}:8080")
     assert set(site.servers()) < set(site.node.run(*PYTHON, "-c", _PAUSE).said.split())
 
 
