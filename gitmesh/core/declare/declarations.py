@@ -24,6 +24,7 @@ from gitmesh.core.declare.route_spec import (
     declared_asks,
     health_hosts,
     proxy_options,
+    start_first_ports,
 )
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
@@ -65,7 +66,7 @@ from gitmesh.core.model.mesh import (
 from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
 from gitmesh.core.model.remotes import RemotesSpec, key_roles
-from gitmesh.core.model.route import SERVICE_STOPPED
+from gitmesh.core.model.route import SERVICE_STOPPED, START_FIRST_PORTS
 from gitmesh.core.model.schedule import RELEASE, in_zone
 from gitmesh.core.model.wireguard import WireGuardSpec, port_of
 from gitmesh.core.resolve.bindings import (
@@ -441,6 +442,8 @@ def _build_consumer_spec(
     asks = {name: _encode_holes(value) for name, value in declared_asks(reader, client).items()}
     if consumer.stopped and _adapter_name(provision) == "edge":
         asks[SERVICE_STOPPED] = True
+    if _adapter_name(provision) == "edge" and (ports := start_first_ports(reader, consumer)):
+        asks[START_FIRST_PORTS] = ports
     return ConsumerSpec(
         to=id_,
         as_=consumer_identity(client),

@@ -42,6 +42,16 @@ def declared_asks(reader: FieldReader, client: Binding) -> dict[str, Json]:
     return asks | options
 
 
+def start_first_ports(reader: FieldReader, assignment: Assignment) -> list[int]:
+    """Return the node's ports that lead to the assignment's start-first containers."""
+    ports: list[int] = []
+    for container in reader.mesh.modules[assignment.module].containers.values():
+        if container.starts_first:
+            bindings = (reader.bindings.get((assignment.id, name)) for name in container.all_ports)
+            ports += (each.fields["port"] for each in bindings if each)
+    return sorted(ports)
+
+
 def proxy_options(mesh: Mesh, assignment: Assignment, provisioner: Provisioner) -> dict[str, Json]:
     """Return the adapter option for an edge behind a proxy, or nothing for any other provider."""
     ranges = proxy_ranges(mesh, assignment)

@@ -243,6 +243,15 @@ class Container(Struct, frozen=True):
     written: Mapping[tuple[str | int, ...], At] = field(default_factory=dict)
     """For a container with `like`, the source location of each setting, by key path."""
 
+    @property
+    def starts_first(self) -> bool:
+        return self.plain.get("update") == "start-first"
+
+    @property
+    def all_ports(self) -> tuple[str, ...]:
+        """Return the names of the published ports, including those in `when` sections."""
+        return (*self.publish, *(name for part in self.when.values() for name in part.publish))
+
     def place(self, *keys: str | int) -> At:
         """Return the source location of the setting at `keys`, following `like` if it is inherited."""
         for end in range(len(keys), 0, -1) if self.written else ():

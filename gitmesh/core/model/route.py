@@ -16,6 +16,8 @@ PODMAN_POOL = "10.89.0.0/16"
 FORWARD_AUTH = "forward-auth"
 SERVICE_STOPPED = "service-stopped"
 """The entry in a declared route's asks that marks its service as stopped."""
+START_FIRST_PORTS = "start-first-ports"
+"""The entry in a declared route's asks that lists the ports which the node switches between containers."""
 SIGN_IN_SERVER = "sign-in-server"
 """The ask that the controller adds for the edge: the provider of `forward-auth` (`by`) and its `address`."""
 

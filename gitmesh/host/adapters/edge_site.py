@@ -8,7 +8,7 @@ from ipaddress import ip_network
 
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.route import SERVICE_STOPPED, SIGN_IN_SERVER
+from gitmesh.core.model.route import SERVICE_STOPPED, SIGN_IN_SERVER, START_FIRST_PORTS
 from gitmesh.host.adapters import edge_sign_in
 from gitmesh.host.adapters.base import Backend, Consumer, RejectedError
 from gitmesh.host.adapters.edge_routes import CERTIFICATE, STREAM_CLOSE_DELAY
@@ -35,6 +35,9 @@ _TRANSPORTS: dict[str, dict[str, Json]] = {
     },
     "h2c": {"transport": {"versions": ["h2c", "2"]}},
 }
+
+_BRIEF_KEEP_ALIVE: Json = {"idle_timeout": "1s", "max_idle_conns_per_host": 32, "probe_interval": "30s"}
+"""Closes the connections of past pools. The other values are defaults that Caddy drops if any is set."""
 
 _KEEP_SMALL_BODY: Json = {
     "handler": "subroute",
@@ -175,7 +178,7 @@ def _proxy(backend: Backend, consumer: Consumer, upstream: Json) -> Json:
     scheme = consumer.asks.get("scheme", "http")
     if not isinstance(scheme, str) or scheme not in _TRANSPORTS:
         raise RejectedError(f"{consumer.to}: `scheme` must be one of {', '.join(_TRANSPORTS)}")
-    return {
+    proxy: dict[str, Json] = {
         "handler": "reverse_proxy",
         "upstreams": [{"dial": _join_address(consumer.address, port)}],
         **_TRANSPORTS[scheme],
@@ -191,6 +194,22 @@ def _proxy(backend: Backend, consumer: Consumer, upstream: Json) -> Json:
         },
         STREAM_CLOSE_DELAY: _STREAM_GRACE_PERIOD,
     }
+    # Older Caddy versions never close idle h2c connections. HTTP/2 servers drain them with GOAWAY instead.
+    if scheme != "h2c" and int(port) in consumer.asks.get(START_FIRST_PORTS, ()):
+        proxy["upstreams"] = [{"dial": _join_address(_with_pool_per_second(consumer.address), port)}]
+        proxy["transport"]["keep_alive"] = _BRIEF_KEEP_ALIVE
+    return proxy
+
+
+def _with_pool_per_second(address: str) -> str:
+    """Return a spelling of the IP address for which Caddy uses a new connection pool every second.
+
+    A node switches only new connections to a new container, and Caddy cannot limit a connection's age. It
+    does pool connections by the text of their address, so the time goes into the IPv6 zone, which affects
+    only link-local addresses. An IPv4-mapped address is dialled over IPv4.
+    """
+    ipv6 = address if ":" in address else f"::ffff:{address}"
+    return f"{ipv6}%{{time.now.unix}}"
 
 
 def _match_safe_request_once(name: str) -> Json:
