@@ -17,6 +17,7 @@ from gitmesh.composefile.emit.mounts import put_mounts, secret_reader
 from gitmesh.composefile.emit.ports import note_dropped_names, put_ports
 from gitmesh.composefile.emit.service_keys import KEY_HANDLERS, is_default, put_previous_hostname
 from gitmesh.composefile.emit.unknown_options import SERVICE_OPTIONS, unknown_options
+from gitmesh.composefile.emit.update_order import asks_to_start_first
 from gitmesh.composefile.emit.variables import (
     COPIED_FROM_IMAGE,
     mounted_paths,
@@ -142,7 +143,7 @@ def _import_setting(
             return
         if written:
             builder.ledger.imported(value.at, about, how, DraftedAs(keys=tuple(_key_paths(written))))
-        elif not any(unknown_options(SERVICE_OPTIONS, key, value)):
+        elif not any(unknown_options(SERVICE_OPTIONS, key, value)) and not asks_to_start_first(value):
             builder.ledger.imported(value.at, about, ALREADY_DEFAULT)
     for name, each in written.items():
         container[name] = {**container.get(name, {}), **each} if isinstance(each, dict) else each

@@ -20,6 +20,7 @@ from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.emit.remaining_keys import record_remaining_keys
 from gitmesh.composefile.emit.review_notes import add_review_notes
 from gitmesh.composefile.emit.secret_requirements import put_secrets
+from gitmesh.composefile.emit.update_order import put_update_orders
 from gitmesh.composefile.emit.variables import put_exports
 from gitmesh.composefile.secrets.collect import Secrets
 from gitmesh.core.model.mesh import Json
@@ -70,6 +71,7 @@ def emit_module(name: str, analysis: Analysis, secrets: Secrets, ledger: Ledger)
     add_review_notes(builder)
     record_remaining_keys(builder)
     put_secrets(builder)
+    put_update_orders(builder)
     return _assemble_draft(builder, name)
 
 

@@ -18,7 +18,7 @@ KnownOptions = Mapping[str, str]
 SERVICE_OPTIONS: KnownOptions = {
     # With one replica, batches and load balancing have no effect.
     "deploy": "replicas=1 mode=replicated endpoint_mode restart_policy/condition=any "
-    "*_config/parallelism *_config/delay *_config/order=stop-first "
+    "*_config/parallelism *_config/delay *_config/order=stop-first update_config/order=start-first "
     "resources/limits/memory resources/limits/cpus",
     "depends_on": "*/condition */required=true",
     "devices": "*/source */target */permissions=rwm",
@@ -49,10 +49,7 @@ _MESSAGES = {
     "deploy.replicas": _REPLICAS,
     "deploy.mode": "deployment modes are not supported; to run on every node, add a file to `spreads/`",
     "deploy.resources.reservations": "nothing is reserved; for a device, require `{host: device}`",
-    **dict.fromkeys(
-        ("deploy.update_config.order", "deploy.rollback_config.order"),
-        "a node stops the old container before it starts the new one, so the service is briefly unavailable",
-    ),
+    "deploy.rollback_config.order": "a rollback uses the same order as an update",
     "deploy.restart_policy.condition": ALWAYS_RESTARTS,
     "labels": "a module's containers have no labels, so programs that read this label will not find it",
     "logging": "container logs go to the node's journal",

@@ -11,6 +11,7 @@ from gitmesh.core.definition.containers import check_containers
 from gitmesh.core.definition.generated_secrets import vault_can_satisfy
 from gitmesh.core.definition.provides import check_provides
 from gitmesh.core.definition.reads import check_reads, literal_value, tree_references
+from gitmesh.core.definition.start_first import check_start_first
 from gitmesh.core.model.cycles import find_cycle
 from gitmesh.core.model.mesh import (
     Contract,
@@ -47,6 +48,7 @@ def check_module(
     _check_ask_cycles(checker)
     _check_unused(checker)
     check_containers(checker)
+    check_start_first(checker)
     check_provides(checker)
     check_reads(checker)
     return checker.refusals

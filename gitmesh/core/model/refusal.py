@@ -47,6 +47,7 @@ class Code(StrEnum):
     AS_NEEDED = "as-needed"
     RENAME_REFUSED = "rename-refused"
     FIELD_UNREAD = "field-unread"
+    START_FIRST_UNSAFE = "start-first-unsafe"
     # Modules that cannot run, refused only if they are assigned.
     IMAGE_DIFFERS = "image-differs"
     COMMAND_IGNORED = "command-ignored"

@@ -16,7 +16,7 @@ from tests.composefile.drafts import compose_text, draft_compose, ledger_message
     "keys",
     [
         "init: true",
-        "deploy: {update_config: {order: start-first}}",
+        "deploy: {rollback_config: {order: start-first}}",
         "tmpfs: ['/run:size=10%']",
         "tmpfs: ['/run:noexec']",
         "command: []",

@@ -1,0 +1,45 @@
+"""Import `deploy.update_config.order: start-first` wherever `gitmesh check` would accept it."""
+
+from __future__ import annotations
+
+from gitmesh.composefile.common.ledger import DraftedAs
+from gitmesh.composefile.common.value import ComposeValue
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.core.definition.start_first import start_first_obstacles
+from gitmesh.core.model.declaration import START_FIRST
+from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
+from gitmesh.core.model.format_versions import can_read
+from gitmesh.repo.load.module import read_module
+
+
+def asks_to_start_first(deploy: ComposeValue) -> bool:
+    return deploy.text_at("update_config", "order") == START_FIRST
+
+
+def put_update_orders(builder: ModuleBuilder) -> None:
+    """Set `update` on the containers that ask for it. All containers and jobs must be complete."""
+    for service, value in builder.analysis.project.services.items():
+        deploy = value.get("deploy")
+        if deploy is None or not asks_to_start_first(deploy) or not builder.container_of(service):
+            continue
+        name, about = builder.analysis.names[service], f"{service}.deploy"
+        at = deploy.map["update_config"].map["order"].at
+        if name in builder.jobs:
+            builder.ledger.imported(at, about, "`update_config.order` is not needed for a job")
+        elif why := _why_stop_first(builder, name):
+            message = f"`update_config.order`: the old container stops first, because {why}"
+            builder.ledger.left_out(at, about, message)
+        else:
+            builder.containers[name]["update"] = START_FIRST
+            builder.ledger.imported(at, about, f"`update: {START_FIRST}`", DraftedAs(keys=(("update",),)))
+
+
+def _why_stop_first(builder: ModuleBuilder, name: str) -> str | None:
+    parts = {"requires": builder.requires, "containers": builder.containers, "jobs": builder.jobs}
+    module, _ = read_module("modules/draft/module.yaml", {"module": "draft", **parts}, builder.files)
+    if obstacle := next(start_first_obstacles(module, module.containers[name]), None):
+        return obstacle.cause
+    since = KEY_RELEASES[KeyScope.CONTAINER]["update"]
+    if not can_read(builder.analysis.release, since):
+        return f"`update` needs `gitmesh: '{since}'` in mesh.yaml"
+    return None

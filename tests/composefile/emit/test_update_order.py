@@ -1,0 +1,32 @@
+"""Compose's `order: start-first` is imported only where the mesh accepts it."""
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.draft import draft_module
+from gitmesh.composefile.read.load import load
+from gitmesh.core.model.format_versions import V0_3, V0_4
+from tests.composefile.drafts import AnyImageRegistry, compose_text, ledger_messages, template_mesh
+
+HEALTH = "healthcheck: {test: [CMD, check]}"
+
+
+@pytest.mark.parametrize(
+    ("keys", "release", "is_imported"),
+    [
+        (HEALTH, V0_4, True),
+        (f"{HEALTH}, volumes: ['data:/data:ro'], environment: {{SECRET_KEY: tulip-4711}}", V0_4, True),
+        (f"{HEALTH}, volumes: ['data:/data']", V0_4, False),
+        ("network_mode: host", V0_4, False),
+        (HEALTH, V0_3, False),
+    ],
+)
+def test_start_first(folder, keys, release, is_imported):
+    file = folder / "compose.yaml"
+    file.write_text(compose_text(f"{keys}, deploy: {{update_config: {{order: start-first}}}}"))
+    mesh = replace(template_mesh().mesh, gitmesh=release)
+    draft = draft_module(load([file]), "app", mesh, images=AnyImageRegistry())
+    assert ("update" in draft.module["containers"]["web"]) == is_imported
+    assert ("web.deploy" in ledger_messages(draft, Disposition.TAKEN)) == is_imported
+    assert ("web.deploy" in ledger_messages(draft, Disposition.LEFT)) != is_imported
