@@ -20,7 +20,8 @@ from gitmesh.core.model.refusal import At, Code, Refusal, RelatedPlace
 _ENFORCED = {("redis", "prefix"): "the login can only access keys with this prefix"}
 """Why a consumer must read a field, by (adapter, field)."""
 _DEDICATED_SERVER_FIX = (
-    "if the software has no such setting, add a dedicated server to the module as a container"
+    "if the software cannot apply it everywhere (Celery and socket.io cannot), "
+    "add a dedicated server to the module as a container"
 )
 
 

@@ -31,7 +31,9 @@ _MIN_MASKED_LENGTH = 16
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _LABELLED_SECRET = re.compile(
     r"((?:pass(?:word|wd|phrase)?|pwd|secret|token|[\w-]key|credentials?|authorization)[\"']?\s*(?:[=:]|\bis\b:?)\s*"
-    r"|\bkey=|--[\w-]*(?:pass(?:word)?|secret|token) +|(?:password|identified by) +(?=[\"']))(?:.+)",
+    r"|\bkey=|--[\w-]*(?:pass(?:word)?|secret|token) +"
+    # SQL puts a password after "identified by", but Alembic the name of a revision.
+    r"|(?:password|(?<!locate revision )identified by) +(?=[\"']))(?:.+)",
     re.IGNORECASE,
 )
 _URL_PASSWORD = re.compile(r"(?<=:)[^\s:/@]+(?=@)")

@@ -184,6 +184,8 @@ def test_start_guard_refusal_is_reported_as_missing_data(said: str) -> None:
         ('FATAL: password authentication failed for user "gitea_athens_a"', None),
         ("/etc/tls/site.key: No such file or directory", None),
         ("missing key: server.port", None),
+        ("Can't locate revision identified by 'r2'", None),
+        ("near: identified by 'hunter2'", "near: identified by ********"),
         ("redis-server --requirepass hunter2", "redis-server --requirepass ********"),
         ("STATEMENT: ALTER ROLE a PASSWORD 'hunter2'", "STATEMENT: ALTER ROLE a PASSWORD ********"),
         ('{"got": "first half\\nsecond half"}', '{"got": "********"}'),
