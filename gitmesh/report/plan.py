@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 from gitmesh.core.model.ids import assignment_of, module_of, node_of, renamed_id
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.review import ValueChange
@@ -47,6 +48,11 @@ _ROLLOUT_WARNINGS = {
         "finish or revert the rollout before you rotate a secret of these services",
     ),
 }
+_AVAILABILITY = {
+    Availability.INTERRUPTED: "interrupts the service",
+    Availability.AT_RISK: "may interrupt the service",
+    Availability.SERVING: "keeps serving",
+}
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
@@ -75,11 +81,11 @@ def _items_by_cause(plan: MeshPlan) -> Iterator[OutlineItem]:
         by_module = groups.setdefault(join_with_and(files.get(each.assignment, ["other changes"])), {})
         by_module.setdefault(f"{module_of(each.assignment)}: {each.change}", []).append(each)
     for title, by_module in sorted(groups.items()):
-        yield OutlineItem(title, tuple(_module_item(*each) for each in sorted(by_module.items())))
+        yield OutlineItem(title, tuple(_module_item(plan, *each) for each in sorted(by_module.items())))
 
 
-def _module_item(title: str, plans: list[AssignmentPlan]) -> OutlineItem:
-    steps = Counter(_describe_step(step) for each in plans for step in each.steps)
+def _module_item(plan: MeshPlan, title: str, plans: list[AssignmentPlan]) -> OutlineItem:
+    steps = Counter(line for each in plans for line in _assignment_lines(plan, each))
     lines = (text if n == len(plans) else f"{text} on {pluralize(n, 'node')}" for text, n in steps.items())
     nodes = join_with_and(node_of(each.assignment) for each in plans)
     return OutlineItem(
@@ -152,8 +158,14 @@ def _node_items(plan: MeshPlan, node: str) -> Iterator[OutlineItem]:
     for each in plan.nodes[node]:
         yield OutlineItem(
             f"{each.assignment}: {each.change}",
-            tuple(OutlineItem(_describe_step(step)) for step in each.steps),
+            tuple(map(OutlineItem, _assignment_lines(plan, each))),
         )
+
+
+def _assignment_lines(plan: MeshPlan, planned: AssignmentPlan) -> Iterator[str]:
+    yield from map(_describe_step, planned.steps)
+    if forecast := plan.availability.get(planned.assignment):
+        yield f"{_AVAILABILITY[forecast.state]} ({', '.join(forecast.why)})"
 
 
 def _describe_step(step: Step) -> str:
@@ -352,15 +364,7 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "head": head,
         "record": record,
         "nodes": {
-            node: [
-                {
-                    "assignment": each.assignment,
-                    "change": each.change,
-                    "steps": [_step_json(step) for step in each.steps],
-                }
-                for each in planned
-            ]
-            for node, planned in plan.nodes.items()
+            node: [_assignment_json(plan, each) for each in planned] for node, planned in plan.nodes.items()
         },
         "everywhere": [_step_json(each) for each in plan.everywhere],
         "secrets": [
@@ -398,6 +402,17 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "rollout-warnings": dict(sorted(plan.rollout.warnings.items())),
         "not-staged": dict(sorted(plan.rollout.exempt.items())),
     }
+
+
+def _assignment_json(plan: MeshPlan, planned: AssignmentPlan) -> dict[str, Json]:
+    found: dict[str, Json] = {
+        "assignment": planned.assignment,
+        "change": planned.change,
+        "steps": [_step_json(step) for step in planned.steps],
+    }
+    if forecast := plan.availability.get(planned.assignment):
+        found["availability"] = {"state": forecast.state.value, "why": list(forecast.why)}
+    return found
 
 
 def _step_json(step: Step) -> dict[str, Json]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Set
+from itertools import chain
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -27,6 +28,7 @@ from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record
+from gitmesh.core.plan.availability import Forecast, forecast_availability
 from gitmesh.core.plan.node_plan import (
     AssignmentPlan,
     RequestedVersion,
@@ -69,6 +71,7 @@ class MeshPlan(Struct, frozen=True):
     - `dropped`: recorded assignments that are removed.
     - `tentative`: new allocations, which may change if another commit merges first.
     - `values`: old and new values. `rollout`: the stages in which nodes receive the changes.
+    - `availability`: whether the services whose containers are replaced keep serving, by ID.
     """
 
     nodes: Mapping[str, tuple[AssignmentPlan, ...]]
@@ -82,6 +85,7 @@ class MeshPlan(Struct, frozen=True):
     values: tuple[ValueChange, ...] = ()
     rollout: RolloutPlan = field(default_factory=RolloutPlan)
     renamed: Mapping[str, str] = field(default_factory=dict)
+    availability: Mapping[str, Forecast] = field(default_factory=dict)
 
     @property
     def changed(self) -> frozenset[str]:
@@ -170,6 +174,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         values=tuple(changed_values(old, new, changed | _served_assignments(nodes))),
         rollout=with_unstaged(rollout, old.mesh, new.mesh, nodes, dropped),
         renamed=renamed,
+        availability=forecast_availability(chain(*nodes.values()), previous, current, new_part),
     )
 
 
