@@ -146,8 +146,8 @@ def _assignment_facts(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
         subject = f"{id_} {name}{' on the machine itself' if job.where == 'host' else ''}"
         yield from _container_facts(subject, job.spec)
         yield from _remaining_facts(encode(job), subject, ("spec",))
-    # Start-up dependencies and credential checks confer no privilege.
-    rest = replace(spec, directories={}, containers={}, jobs={}, needs=(), checks={})
+    # Start-up dependencies, credential checks and the release history confer no privilege.
+    rest = replace(spec, directories={}, containers={}, jobs={}, needs=(), checks={}, release_images=())
     yield from _remaining_facts(encode(rest), id_)
 
 

@@ -291,6 +291,7 @@ def _build_assignment_spec(
         checks=_build_credential_checks(resolution, own_bindings),
         moving=_last_data_providers(entry),
         ran_as=entry.ran_as,
+        release_images=entry.release_images,
         hosts=issuer_hosts(resolution.reader, own_bindings) if can_read(resolution.formats, V0_3) else {},
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),

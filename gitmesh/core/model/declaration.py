@@ -379,6 +379,8 @@ class AssignmentSpec(Struct, frozen=True):
     """The route name for each container's HTTP check. It is kept here so that it restarts no container."""
     stopped: bool = False
     """Whether the node must run none of the containers and jobs."""
+    release_images: tuple[str, ...] = ()
+    """The digests of the latest images of release jobs, in the order of their first deployment."""
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:

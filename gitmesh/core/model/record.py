@@ -132,6 +132,8 @@ class AssignmentRecord(Struct, frozen=True):
     upgrades: Mapping[str, UpgradeAttempt] = field(default_factory=dict)
     not_started: bool = False
     transferring: tuple[str, ...] = ()
+    release_images: tuple[str, ...] = ()
+    """The digests of the latest images of release jobs, in the order of their first deployment."""
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""

@@ -62,6 +62,7 @@ from gitmesh.core.resolve.node_renames import check_renamed_nodes, renamed_nodes
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports
 from gitmesh.core.resolve.provider_changes import provider_change_refusals, provider_was_unassigned
 from gitmesh.core.resolve.registries import registry_credentials
+from gitmesh.core.resolve.release_images import with_release_images
 from gitmesh.core.resolve.requirement_renames import (
     apply_requirement_renames,
     as_recorded,
@@ -138,6 +139,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     on_todays_nodes = apply_node_renames(mesh, record)
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
+    versioned = with_release_images(mesh, renamed_record, versioned)
     versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
 
     draft = ResolutionDraft(

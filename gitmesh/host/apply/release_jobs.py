@@ -82,6 +82,9 @@ class ReleaseJobs:
         for id_, version in chosen.filled.assignments.items():
             ledger = self._ledger_for(version)
             due = due_jobs(version, ledger)
+            if ledger.is_foreign and not ledger.has_no_version:
+                # A new release whose job fails must not replace the serving one.
+                ledger.is_foreign = not _is_new_release(version, applied.get(id_), earlier)
             # Restored data may be newer than the image. Its migration then fails, but the service works.
             if not due or (ledger.is_foreign and _has_failed(due[0], ledger)):
                 self._admit(version, ledger, is_released=not due)
@@ -125,6 +128,9 @@ class ReleaseJobs:
         """Return the ledger, reset if the version uses other data."""
         ledger, spec = load_ledger(self._root, version.id), version.spec
         if not ledger.identity:
+            # The service may have run on another node. If it was rolled back there, its data is newer.
+            ledger.images = tuple(map(image_key, spec.release_images))
+            ledger.is_foreign |= not _images_of(version).issuperset(ledger.images[-1:])
             ledger.is_foreign |= bool(spec.ran_as) or any(each.came for each in spec.directories.values())
         elif ledger.identity != spec.as_:
             ledger.forget_data()
@@ -240,8 +246,6 @@ class ReleaseJobs:
         # Even a job that fails may migrate a part of the data.
         record_upgrade(self._state, version)
         ledger.outdated[attempt.job] = (*ledger.images, image).index(image)
-        if image not in ledger.images and not ledger.has_no_version:
-            ledger.is_foreign = False  # a new release must not replace a serving one if its job fails
         ledger.attempt = attempt
         self._runner.remove(attempt)  # a killed pull may have left an earlier result
         save_ledger(self._root, version.id, ledger)
@@ -299,6 +303,17 @@ class ReleaseJobs:
 
 def _has_failed(due: JobAttempt, ledger: ReleaseLedger) -> bool:
     return bool(ledger.attempt and ledger.attempt.error and ledger.attempt.settings == due.settings)
+
+
+def _images_of(version: FilledAssignment) -> set[str]:
+    return {image_key(each.image) for each in version.spec.runs}
+
+
+def _is_new_release(version: FilledAssignment, was: AppliedAssignment | None, earlier: EarlierLookup) -> bool:
+    if was is None or not was.bundle:
+        return False
+    previous = earlier(was.bundle, version.id)
+    return previous is None or _images_of(previous) != _images_of(version)
 
 
 def _all_needed(version: FilledAssignment) -> frozenset[str]:

@@ -215,3 +215,8 @@ def test_upgrade_starts_with_its_job_after_the_restore_point(node: ReleaseNode) 
     node.result = JobState.FAILED
     assert node.pull() == ["migrate"]
     assert StateStore(node.root).started_upgrades() == {APP.as_: {image}}
+
+
+def test_new_node_recognises_an_earlier_release(node: ReleaseNode) -> None:
+    node.pull(with_assignment(release(2), ID, release_images=("sha256:1", "sha256:2")))
+    assert node.pull(release(1)) == UPDATE
