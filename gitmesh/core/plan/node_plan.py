@@ -470,7 +470,7 @@ def _job_steps(change: _NodeChange, before: AssignmentSpec, after: AssignmentSpe
         elif old is None:
             yield Step(Verb.ADD_JOB, name, (new.schedule,))
         else:
-            own = changed_keys(replace(old, spec=new.spec), new)
+            own = tuple(changed_keys(replace(old, spec=new.spec), new))
             why = (*own, *_compare_containers(change, old.spec, new.spec)[1])
             is_release = (old.spec.image, old.spec.command) != (new.spec.image, new.spec.command)
             if new.schedule == RELEASE and (own or is_release):

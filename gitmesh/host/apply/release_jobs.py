@@ -168,7 +168,10 @@ class ReleaseJobs:
         is_prepared = self._try(id_, lambda: self._prepare(version, was))
         if previous is not None:
             added = {name: version.containers[name] for name in sorted(_all_needed(version)) if is_prepared}
-            if added.keys() - previous.containers.keys():
+            if added and history and previous.digest in history.bad:
+                # The release may be the fix for a server that its job waits for.
+                previous = with_containers(previous, {**previous.containers, **added})
+            elif added.keys() - previous.containers.keys():
                 previous = with_containers(previous, {**added, **previous.containers})
             previous = without_outdated_jobs(previous, load_ledger(self._root, id_))
             chosen.bundles[id_] = source
