@@ -11,7 +11,9 @@ from typing import NamedTuple
 
 from gitmesh.host.data.drivers.bucket_index import IndexedObject
 
-_SCHEMA = """
+_SCHEMA_VERSION = 1
+_SCHEMA = f"""
+PRAGMA user_version = {_SCHEMA_VERSION};
 PRAGMA scratch.journal_mode = OFF;
 PRAGMA scratch.synchronous = OFF;
 CREATE TABLE scratch.listed (name TEXT PRIMARY KEY, version TEXT, size INT) WITHOUT ROWID;
@@ -31,7 +33,7 @@ MAX_SMALL_SEGMENTS = 100
 
 
 class ListedObject(NamedTuple):
-    """An object in the bucket. `version` changes whenever it is uploaded."""
+    """An object in the bucket. `version` begins with its ETag, and changes whenever it is uploaded."""
 
     name: str
     version: str
@@ -45,6 +47,8 @@ class BucketInventory:
         self._database = sqlite3.connect(file)
         self._execute = self._database.execute
         self._execute("ATTACH ? AS scratch", [str(scratch / "listing.db")])
+        if self._execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
+            self._database.executescript("DROP TABLE IF EXISTS snapshot; DROP TABLE IF EXISTS objects")
         self._database.executescript(_SCHEMA)
 
     def close(self) -> None:
@@ -125,8 +129,9 @@ class BucketInventory:
         return int(self._execute("SELECT count(*) FROM objects").fetchone()[0])
 
     def index(self) -> Iterator[IndexedObject]:
-        for row in self._execute("SELECT segment, name, size, digest FROM objects ORDER BY segment, name"):
-            yield IndexedObject(*row)
+        query = "SELECT segment, name, size, digest, version FROM objects ORDER BY segment, name"
+        for segment, name, size, digest, version in self._execute(query):
+            yield IndexedObject(segment, name, size, digest, etag=version.partition(" ")[0])
 
 
 def _digest(metadata: bytes) -> bytes:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
+from pathlib import Path
 from stat import S_ISREG
 
 from msgspec import Struct
@@ -44,8 +45,7 @@ def save_in_steps(
 ) -> Saved:
     """Save `folders` while the application runs. `walk` yields the entries that `excludes` leave."""
     started, arguments = int(time.time()), (*excludes, "--", *folders)
-    digest = hashlib.sha256(repr(folders).encode()).hexdigest()[:16]
-    record = repository.storage.cache and repository.storage.cache / f"{repository.name}.{digest}.saved"
+    record = _record_file(repository, folders)
     last_time = last_total = total = changed = done = 0
     if record:
         with suppress(FileNotFoundError, ValueError):
@@ -75,6 +75,14 @@ def save_in_steps(
     if record and total > _MIN_STEP_BYTES:
         fsops.write(record, f"{started} {total}".encode())
     return saved
+
+
+def _record_file(repository: Repository, folders: Sequence[str]) -> Path | None:
+    """Return the file with the time and size of the last complete upload, or None without a cache."""
+    if repository.storage.cache is None:
+        return None
+    digest = hashlib.sha256(repr(folders).encode()).hexdigest()[:16]
+    return repository.storage.cache / f"{repository.name}.{digest}.saved"
 
 
 def _files(walk: Walk) -> Iterator[tuple[str, os.stat_result]]:
@@ -124,7 +132,9 @@ def _omitted_ranges(samples: Sequence[_Sample]) -> Iterator[tuple[str, str | Non
         elif gain > best_gain:
             best, best_gain = slice(first, index + 1), gain
     end = samples[best.stop].path if best.stop < len(samples) else None
-    step, size = max(_MIN_STEP_BYTES, sum(each.size for each in samples[best]) / _MAX_STEPS), 0
+    stretch_bytes = sum(each.size for each in samples[best])
+    step = max(_MIN_STEP_BYTES, stretch_bytes / _MAX_STEPS)
+    size = 0
     for each in samples[best]:
         if size >= step:
             yield each.path, end

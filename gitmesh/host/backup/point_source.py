@@ -95,7 +95,8 @@ class PointSource(Struct, frozen=True):
                 raise NotYetError(f"waiting for the bucket's provider: {error}") from None
             with repository.stream("dump", "--no-lock", bucket.snapshot, f"{bucket.path}/{INDEX}") as index:
                 difference.read_saved(index)
-            save_state(root, self._state_file("batches"), self._select(difference.compare(late=False)))
+            segments = difference.compare(late=False)
+            save_state(root, self._state_file("batches"), self._select(segments))
             save_state(root, self._state_file("extent"), difference.needed_extent())
             return difference.replaced_bytes()
 

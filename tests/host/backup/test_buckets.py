@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import os
+import sqlite3
 from contextlib import closing
 from io import BytesIO
 from pathlib import Path
@@ -12,16 +13,19 @@ from tempfile import mkdtemp
 import pytest
 from minio import Minio
 from minio.commonconfig import Tags
+from minio.error import ServerError
 
 from gitmesh.core.model.backup import DumpSpec
 from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup import bucket_inventory, buckets
+from gitmesh.host.backup.bucket_difference import BucketDifference
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
 from gitmesh.host.data.drivers.base import PartContext, TransferError
 from gitmesh.host.data.drivers.bucket import BucketTarget
 from gitmesh.host.data.drivers.bucket_archive import check_archive, list_objects
+from gitmesh.host.data.drivers.bucket_index import INDEX
 from gitmesh.trust.secret import Secret
 from tests.host.seaweedfs import S3Bench
 from tests.host.servers import ADDRESS
@@ -238,3 +242,63 @@ def test_placeholders_are_not_trusted_without_a_comparison(site, monkeypatch):
     monkeypatch.setattr(Repository, "run", lambda *args: b"" if "diff" in args else run(*args))
     with pytest.raises(BackupError):
         site.back_up()
+
+
+def test_inventory_with_another_schema_is_rebuilt(site):
+    site.back_up()
+    with closing(sqlite3.connect(next(site.folder.glob("cache/buckets/*.db")))) as database:
+        database.executescript("ALTER TABLE objects DROP COLUMN digest; PRAGMA user_version = 0")
+    assert site.back_up().objects == len(NAMES) and site.downloads == NAMES
+
+
+@pytest.fixture
+def difference(site):
+    saved = site.back_up()
+    with closing(BucketDifference(site.folder / "difference.db")) as difference:
+        difference.read_saved(site.repository.dump(saved.snapshot, f"{saved.path}/{INDEX}").splitlines())
+        yield difference
+
+
+def test_comparison_gives_up_no_object_after_a_server_error(site, difference, monkeypatch):
+    unchanged, overwritten = NAMES[:2]
+    site.put(overwritten, "new", "temporary")
+    failing, get_object = {unchanged, overwritten, "new"}, Minio.get_object
+
+    def get_or_fail(client, bucket, name):
+        site.client.remove_object(bucket, "temporary")  # after the listing
+        if name in failing:
+            raise ServerError("unavailable", 503)
+        return get_object(client, bucket, name)
+
+    monkeypatch.setattr(Minio, "get_object", get_or_fail)
+    for late in (False, True):
+        difference.read_live(site.spec, KEY, print)
+        with pytest.raises(TransferError):
+            difference.compare(late=late)
+        assert (site.folder / "unreadable.txt").read_text().splitlines() == ["new", overwritten]
+    failing = {unchanged}
+    difference.read_live(site.spec, KEY, print)
+    assert difference.compare(late=False) == {"1.zip"} and difference.replaced_bytes() == 3 * SIZE
+
+
+def test_comparison_does_not_pass_for_a_whole_bucket(site, difference):
+    difference.read_live(site.spec, KEY, print)
+    assert not difference.compare(late=False)
+    difference.write_lists(site.folder)
+    with pytest.raises(TransferError):
+        check_archive(site.folder)
+
+
+def test_comparison_resumes_after_a_kill(site, monkeypatch):
+    monkeypatch.setattr("gitmesh.host.backup.bucket_difference._CHECKPOINT_SECONDS", 0)
+    file, get_object = site.folder / "difference.db", Minio.get_object
+    allowed = [get_object] * 4
+    monkeypatch.setattr(Minio, "get_object", lambda *args: allowed.pop()(*args))
+    with closing(BucketDifference(file)) as difference, pytest.raises(IndexError):
+        difference.read_live(site.spec, KEY, print)
+    site.client.remove_object(site.bucket, NAMES[0])
+    site.put(NAMES[1])
+    allowed += [get_object] * 7
+    with closing(BucketDifference(file)) as difference:
+        difference.read_live(site.spec, KEY, print)
+        assert not allowed and difference.replaced_bytes() == 9 * SIZE

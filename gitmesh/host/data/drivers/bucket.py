@@ -36,7 +36,7 @@ from gitmesh.host.data.drivers.bucket_archive import (
     read_digest,
     segments_of,
 )
-from gitmesh.host.data.drivers.bucket_index import REPLACED, IndexedObject, read_index
+from gitmesh.host.data.drivers.bucket_index import INDEX, NEEDED, REPLACED, IndexedObject, read_index
 from gitmesh.host.data.drivers.directory import is_mount_point, staging_path
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
@@ -115,6 +115,10 @@ class BucketTarget(Struct, frozen=True):
         return self.context.replaced_bytes is not None
 
     @property
+    def _index(self) -> str:
+        return NEEDED if self._is_partial else INDEX
+
+    @property
     def _shares_disk(self) -> bool:
         return self.inbox().stat().st_dev == self._data_folder.stat().st_dev
 
@@ -144,12 +148,12 @@ class BucketTarget(Struct, frozen=True):
     def stage(self, *, final: bool) -> None:
         dump = self._dump
         try:
-            check_archive(dump)
+            check_archive(dump, self._index)
         except TransferError as error:
             if self.context.part.source.is_live:
                 raise
             raise RehearsalError(str(error)) from None  # only a new attempt downloads it again
-        sizes = [file.stat().st_size for file, _ in segments_of(dump)]
+        sizes = [file.stat().st_size for file, _ in segments_of(dump, self._index)]
         kept = sum(each.size for each in self._replaced()) if self._is_partial else self._kept_bytes()
         # On a shared disk, each uploaded segment makes room for the next.
         self._check_space(kept + (max(sizes, default=0) if self._shares_disk else sum(sizes)))
@@ -170,7 +174,7 @@ class BucketTarget(Struct, frozen=True):
                 else:
                     make_empty_bucket(client, bucket)
                 self._flush()
-            for number, (file, names) in enumerate(segments_of(self._dump), start=1):
+            for number, (file, names) in enumerate(segments_of(self._dump, self._index), start=1):
                 if number > state.loaded:
                     self._show(f"uploading to {bucket}", sum(state.sizes[: number - 1]), sum(state.sizes))
                     load_archive(client, bucket, file, names)
@@ -224,7 +228,8 @@ class BucketTarget(Struct, frozen=True):
             if number <= state.copied:
                 continue
             if was_unreadable and not read_digest(client, source, str(each.object_name)):
-                self.context.remark([f"{target} lacks the previous objects that were unreadable"])
+                # The comparison accepts an unreadable object only if the point has its content.
+                self.context.remark([f"{target} lacks unreadable objects, which the restore has repaired"])
                 continue
             copy_object(client, each, target)
             self._show(f"copying the previous objects to {target}", done, total)

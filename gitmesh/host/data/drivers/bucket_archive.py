@@ -102,14 +102,16 @@ def object_digest(metadata: bytes, content: IO[bytes]) -> str:
     return digest.hexdigest()[:32]
 
 
-def read_digest(client: Minio, bucket: str, name: str) -> str:
-    """Return the digest of a live object, or an empty string if it is damaged or deleted."""
+def read_digest(client: Minio, bucket: str, name: str) -> str | None:
+    """Return the digest of a live object, an empty string if it is unreadable, or None if it is deleted."""
     try:
         with closing(client.get_object(bucket, name)) as response:
             response.decode_content = False
             metadata = object_metadata(client, bucket, name, response.headers)
             return object_digest(metadata, cast("BinaryIO", response))
-    except (S3Error, ServerError, InvalidResponseError, ProtocolError, ReadTimeoutError):
+    except (S3Error, ServerError, InvalidResponseError, ProtocolError, ReadTimeoutError) as error:
+        if isinstance(error, S3Error) and _is_deleted(client, bucket, name, error):
+            return None
         next(client.list_objects(bucket, prefix=name), None)  # raises if the whole server has failed
         return ""
 
@@ -125,19 +127,19 @@ def object_metadata(client: Minio, bucket: str, name: str, received: Mapping[str
     return json.dumps({"headers": kept, "tags": tags or {}}, sort_keys=True).encode()
 
 
-def segments_of(dump: Path) -> Iterator[tuple[Path, list[str] | None]]:
+def segments_of(dump: Path, index: str = INDEX) -> Iterator[tuple[Path, list[str] | None]]:
     """Yield each archive of a folder with its current objects, or a single archive with None for all."""
     if not dump.is_dir():
         yield dump, None
         return
-    for segment, objects in groupby(read_index(dump / INDEX), key=lambda each: each.segment):
+    for segment, objects in groupby(read_index(dump / index), key=lambda each: each.segment):
         yield dump / segment_name(segment), [each.name for each in objects]
 
 
-def check_archive(dump: Path) -> int:
+def check_archive(dump: Path, index: str = INDEX) -> int:
     """Verify an archive or a folder of segments, and return the number of objects. Raises `TransferError`."""
     count = 0
-    for file, names in segments_of(dump):
+    for file, names in segments_of(dump, index):
         with _open_archive(file) as archive:
             if archive.testzip() is not None:
                 raise BadZipFile

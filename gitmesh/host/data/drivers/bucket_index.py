@@ -15,6 +15,8 @@ from msgspec import Struct
 from gitmesh.host.data.drivers.base import TransferError
 
 INDEX = "index.jsonl"
+NEEDED = "needed.jsonl"
+"""The index of a difference. Its own name prevents a provider from loading it as the whole bucket."""
 REPLACED = "replaced.jsonl"
 """The index of the live objects that a restore replaces or deletes, unless it replaces the whole bucket."""
 
@@ -27,6 +29,7 @@ class IndexedObject(Struct, frozen=True):
     size: int
     digest: str = ""
     """The hash of the content, headers and tags, or empty if they could not be read."""
+    etag: str = ""
 
 
 def segment_name(segment: int) -> str:
