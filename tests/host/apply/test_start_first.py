@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -15,11 +17,22 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.apply.summary import ApplySummary
+from gitmesh.host.fill.holes import fill
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.state import StateStore
+from gitmesh.host.pull import boot
 from gitmesh.host.pull.conditions import apply_conditions
 from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
 from tests.host.fake_node import SECRETS, record_operations
-from tests.host.sample_declaration import APP, DATABASE, DECLARATION, PASSWORD, rotated, with_assignment
+from tests.host.sample_declaration import (
+    APP,
+    DATABASE,
+    DECLARATION,
+    PASSWORD,
+    VALUES,
+    rotated,
+    with_assignment,
+)
 
 ID = "app@athens"
 
@@ -216,3 +229,40 @@ def test_pull_can_be_killed_at_any_step(
         if steps_left > 0:
             break
     assert step > 5
+
+
+def test_failed_restart_does_not_condemn_the_version(node: SwitchingNode) -> None:
+    state = StateStore(node.root)
+    state.save_assignment(ID, replace(state.applied().assignments[ID], edited=("web_a",)))
+    node.make_unhealthy(1)
+    assert node.pull(1, 100) == ["start web_b"]
+    assert node.pull(1, 160) == ["stop web_b"]
+    assert reasons(node.summary) == [Reason.APPLY_FAILED]
+    node.make_unhealthy()
+    assert (node.pull(1, 170), reasons(node.summary)) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("killed_in", "slot", "password"),
+    [
+        ("candidate_health", "web_a", PASSWORD),
+        ("switch", "web_b", "the next one"),
+        ("stop", "web_b", "the next one"),
+    ],
+)
+def test_boot_restores_the_password_of_the_serving_slot(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, killed_in: str, slot: str, password: str
+) -> None:
+    newest = rotated(DATABASE, "the next one")
+    monkeypatch.setattr(node.runtime, killed_in, Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        node.settle(2, version(2), 100, newest)
+    shutil.rmtree(node.path / "run")
+
+    def last_applied(_: object, secrets_of: str = "") -> object:
+        return fill(node.declared[node.bundle()], VALUES if secrets_of == "1-x" else newest).assignments
+
+    monkeypatch.setattr(boot, "last_applied", last_applied)
+    monkeypatch.setattr(boot, "LocalNode", Mock())
+    boot.boot(Mock(root=node.path), 200)
+    assert (node.path / SECRETS / ID / slot / "password").read_text() == password

@@ -31,6 +31,7 @@ pytestmark = [pytest.mark.system, pytest.mark.real]
 PYTHON = ("env", f"PYTHONPATH={PROJECT}", "PYTHONPYCACHEPREFIX=/var/cache/python", "/opt/venv/bin/python")
 OPEN, PROTECTED, LOCAL, PUBLIC = 31000, 31001, 31002, 31003
 SERVE = ("httpd", "-f", "-p", "8080", "-h", "/srv")
+HTTP_CHECK: Json = {"http": {"port": 8080, "path": "/up"}}
 _PAUSE = """
 import os, pathlib
 from gitmesh.fsops import RootDir
@@ -54,7 +55,13 @@ class Site:
         declaration = Declaration(MESH, "hellas", "athens", ADDRESS, "/var/lib/mesh", HOSTS, assignments)
         self.declared[f"{len(self.declared) + 1}-x"] = codec.encode(declaration)
 
-    def release(self, version: str, command: tuple[str, ...] = SERVE, update: str = "start-first") -> None:
+    def release(
+        self,
+        version: str,
+        command: tuple[str, ...] = SERVE,
+        update: str = "start-first",
+        check: Json = HTTP_CHECK,
+    ) -> None:
         ports = (
             PublishSpec(ADDRESS, OPEN, 8080, "tcp", "mesh"),
             PublishSpec(ADDRESS, PROTECTED, 8080, "tcp", "mesh"),
@@ -66,7 +73,7 @@ class Site:
             command=command,
             files={"/srv/index.html": text(version)},
             publish=ports,
-            health={"http": {"port": 8080, "path": "/up"}, "within": "10m"},
+            health={**check, "within": "10m"},
             plain={"update": update, "stop": {"signal": "KILL", "drain": "10m"}},
         )
         guards = (GuardSpec(ADDRESS, PROTECTED, (ADDRESS,)),)
@@ -228,6 +235,15 @@ def test_crashing_release_is_rejected(site: Site) -> None:
     site.assert_serves("3")
 
 
+def test_command_check_tests_the_candidate_itself(site: Site) -> None:
+    site.release("checked", check={"command": ["wget", "-qO-", "web:8080/up"]})
+    site.pull()
+    site.assert_serves("3")
+    site.pass_checks()
+    site.pull()
+    site.assert_serves("checked")
+
+
 def test_start_first_can_be_turned_off_and_on(site: Site) -> None:
     for update, name in (("stop-first", "hellas.app.web"), ("start-first", "hellas.app.web_a")):
         site.release(update, update=update)
@@ -244,6 +260,15 @@ def test_ufw_reload_before_the_switch(site: Site) -> None:
     assert "updating" in site.pull()
     site.node.shell("ufw reload")
     site.assert_serves("start-first")
+
+
+def test_firewalld_reload_before_the_switch(site: Site) -> None:
+    site.node.shell("ufw disable")
+    install_packages(site.node, "firewalld")
+    site.node.shell("systemctl start firewalld && firewall-cmd --reload")
+    assert site.answers()["peer"] == "start-first"
+    assert "updating" in site.pull()
+    site.assert_serves("start-first", within=30)
 
 
 def test_removal_during_an_update_leaves_nothing(site: Site) -> None:
