@@ -6,7 +6,6 @@ the object was uploaded. The results are kept in SQLite, to save memory and to s
 
 from __future__ import annotations
 
-import secrets
 import sqlite3
 import time
 from collections.abc import Callable, Iterable
@@ -59,7 +58,8 @@ class BucketDifference:
 
     def read_live(self, spec: DumpSpec, secret: Secret, doing: Callable[[str], None]) -> int:
         """Read the objects that changed since the last call, and count all. Raises adapter errors."""
-        bucket, listing = dns_label(spec.name), secrets.randbits(63)
+        bucket = dns_label(spec.name)
+        (listing,) = self._execute("SELECT coalesce(max(listing), 0) + 1 FROM live").fetchone()
         count, size, saved_at = 0, 0, time.monotonic()
         self._execute("DELETE FROM live WHERE name IN irreplaceable")  # the server may have recovered
         with s3_session((spec.address, spec.port), dump_login(spec.name), secret) as client:

@@ -289,6 +289,15 @@ def test_comparison_does_not_pass_for_a_whole_bucket(site, difference):
         check_archive(site.folder)
 
 
+def test_comparison_stages_only_the_needed_objects(site, difference):
+    inbox = site.received(site.back_up()).inbox()
+    site.put(NAMES[0])
+    difference.read_live(site.spec, KEY, print)
+    difference.compare(late=False)
+    difference.trim_segments(inbox)
+    assert check_archive(inbox / "1.zip") == 1
+
+
 def test_comparison_resumes_after_a_kill(site, monkeypatch):
     monkeypatch.setattr("gitmesh.host.backup.bucket_difference._CHECKPOINT_SECONDS", 0)
     file, get_object = site.folder / "difference.db", Minio.get_object

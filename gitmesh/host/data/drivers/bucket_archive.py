@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-import os
 import shutil
 import string
 import time
@@ -29,6 +28,7 @@ from urllib3.exceptions import ProtocolError, ReadTimeoutError
 
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.bucket_index import INDEX, read_index, segment_name
+from gitmesh.host.data.drivers.rsync import run_to_end
 
 _HEADERS = ("content-type", "content-encoding", "content-disposition", "content-language", "cache-control")
 
@@ -161,12 +161,11 @@ def trim_archive(file: Path, names: list[str]) -> None:
     with _open_archive(file) as archive:
         if len(archive.filelist) == len(names):
             return
-        with partial.open("wb") as output:
-            with ZipFile(output, "w") as trimmed:
-                for entry in _entries(archive, names):
-                    with archive.open(entry) as content, trimmed.open(copy(entry), "w") as target:
-                        shutil.copyfileobj(content, target)
-            os.fsync(output.fileno())
+        with ZipFile(partial, "w") as trimmed:
+            for entry in _entries(archive, names):
+                with archive.open(entry) as content, trimmed.open(copy(entry), "w") as target:
+                    shutil.copyfileobj(content, target)
+    run_to_end("sync", str(partial))
     partial.replace(file)
 
 
