@@ -17,7 +17,7 @@ from tests.real import PROJECT, require
 from tests.recipe_runner import sections
 
 _GUIDE = "how-to/own-application.md"
-_FILES = dict(re.findall(r"(?ms)^```\w+\n# (\S+)\n(.*?)^```", (PROJECT / "docs" / _GUIDE).read_text()))
+_FILES = dict(re.findall(r"(?ms)^```\w+\n# [./]*(\S+)\n(.*?)^```", (PROJECT / "docs" / _GUIDE).read_text()))
 COMMANDS = sections(_GUIDE)
 REPOSITORY = f"{REGISTRY_ADDRESS}/example/notes"
 _MODULE = _FILES.pop("modules/notes/module.yaml")
