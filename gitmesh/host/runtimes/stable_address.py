@@ -18,7 +18,7 @@ LAST_ADDRESS = "$LAST_ADDRESS"
 """The address options for `podman run`. systemd expands an unset variable to no argument."""
 _FOLDER = "/run/gitmesh/addresses"
 """The saved addresses. A reboot clears them, and all peers then resolve names again."""
-_NET_ADDR_SET = 3
+NET_ADDR_SET = 3
 """The kernel's `addr_assign_type` for an explicitly set MAC address."""
 _OPTIONS = (
     "{{range .NetworkSettings.Networks}}{{if .IPAddress}}"
@@ -38,7 +38,7 @@ def stable_address_lines(podman: str, container: str, network: str) -> Iterator[
     fix_bridge = (
         f"it=$({podman} network inspect --format='{{{{.NetworkInterface}}}}' {network}) && "
         "cd /sys/class/net/$it && "
-        f"{{ grep -qx {_NET_ADDR_SET} addr_assign_type || ip link set dev $it address $(cat address); }}"
+        f"{{ grep -qx {NET_ADDR_SET} addr_assign_type || ip link set dev $it address $(cat address); }}"
     )
     yield "ExecStartPost", _optional_shell_command(fix_bridge)
     # The container may have started without these lines, before it had a peer.

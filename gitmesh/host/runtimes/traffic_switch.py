@@ -20,6 +20,7 @@ from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.base import FILES
 from gitmesh.host.runtimes.slots import declared_name
+from gitmesh.host.runtimes.stable_address import NET_ADDR_SET
 
 SWITCH_RULES = "run/gitmesh-switch"
 """The folder with the loaded rules, from which they are restored after a firewall reload."""
@@ -48,6 +49,11 @@ set -- $({podman} container inspect --format '{addresses}' {container} 9<&-)
 address=${{1:?{container} has no address}} length=$2 ipv6=$3
 bridge=$({podman} network inspect --format '{{{{.NetworkInterface}}}}' {network} 9<&-)
 {route_loopback}
+# Otherwise a bridge may take another MAC address when a slot comes or goes, and cut off the other slot.
+for each in $bridge $(test -z "$ipv6" || ip -o -6 route get "$ipv6" | sed 's/.* dev //; s/ .*//'); do
+  cd /sys/class/net/$each
+  test ! -d bridge || grep -qx {mac_is_set} addr_assign_type || ip link set dev $each address $(cat address)
+done
 before=$(nft list table inet {table} 2>/dev/null || true)
 cat >$rules.new <<END
 table inet {table}
@@ -75,7 +81,7 @@ table inet {table} {{
 END
 nft -f $rules.new
 mv $rules.new $rules
-test "$before" = "$(nft list table inet {table})" || echo changed
+test "$before" = "$(nft list table inet {table})" || echo "forwarding traffic to {container}"
 """
 _ADDRESSES = (
     "{{range .NetworkSettings.Networks}}{{if .IPAddress}}{{.IPAddress}} {{.IPPrefixLen}} {{end}}{{end}}"
@@ -102,6 +108,7 @@ def script_text(podman: str, network: str, slot: str, spec: ContainerSpec) -> st
         folder=SWITCH_RULES,
         addresses=_ADDRESSES,
         route_loopback=_ROUTE_LOOPBACK if on_loopback else "",
+        mac_is_set=NET_ADDR_SET,
         priority=_PRIORITY,
         virtual=_virtual_address(declared_name(slot)),
         ports="\n    ".join(_port_rules(spec)),

@@ -195,6 +195,7 @@ def test_power_cut_before_the_switch(site: Site) -> None:
 
 
 def test_killed_switch_is_finished_and_drains(site: Site) -> None:
+    bridges = site.node.shell("cat /sys/class/net/podman*/address")
     site.hold_connection()
     site.pass_checks()
     site.pull("switch")
@@ -205,6 +206,7 @@ def test_killed_switch_is_finished_and_drains(site: Site) -> None:
     site.pull("stop")
     assert "updating" not in site.pull()
     assert site.servers() == ["hellas.app.web_b"]
+    assert site.node.shell("cat /sys/class/net/podman*/address") == bridges
     site.assert_serves("2")
 
 
