@@ -25,6 +25,7 @@ from gitmesh.core.model.format_versions import (
     can_read,
     formats_of,
 )
+from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.ids import node_of, orphan_order
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.paths import is_at_or_below
@@ -285,4 +286,5 @@ def describe_orphan(orphan: Orphan) -> str:
     """Return the orphan's location for use in messages."""
     if orphan.kind == "directory":
         return f"{orphan.where} on {orphan.node}"
-    return f"`{orphan.as_}` of {orphan.where}"
+    name = dns_label(orphan.as_) if orphan.contract == "bucket" else orphan.as_
+    return f"`{name}` of {orphan.where}"

@@ -128,6 +128,15 @@ class PointSource(Struct, frozen=True):
         """Return the size of the largest of `bucket_batches`, or else of the whole part."""
         return max((each.size for each in self.bucket_batches()), default=self.extent().size)
 
+    def largest_archive(self) -> int:
+        """Return an upper bound for the size of one archive that a bucket's provider receives."""
+        if not self.bucket_batches():  # format 0.3.0
+            return self.extent().size
+        with self._opened() as (repository, manifest):
+            [(snapshot, path)] = self._sources(manifest)
+            largest = max(each.size for each in list_entries(repository, snapshot, path))
+        return min(largest, self.largest_download(), self.extent().size)
+
     def export_batch(self, index: int, work: Path) -> None:
         """Download one of `bucket_batches` to the folder `RESULT` in `work`."""
         self._export_batch(self.bucket_batches(), index, work)

@@ -93,7 +93,7 @@ def _size_at_provider(executor: Executor, part: Part) -> int:
     source = _source(executor, part)
     size = source.observe()
     if part.target.kind is Storage.BUCKET:  # an archive is deleted only after its objects are uploaded
-        size += source.largest_download()
+        size += source.largest_archive()
     return size
 
 

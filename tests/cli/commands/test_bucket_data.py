@@ -14,7 +14,9 @@ from minio.commonconfig import Tags
 from gitmesh.app.recover.lost_data import plan_lost_services
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.restore_request import saved_data
+from gitmesh.core.data.orphans import describe_orphan
 from gitmesh.core.model.backup import Point
+from gitmesh.core.model.record import Orphan
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.adapters.s3_session import s3_session
@@ -219,6 +221,34 @@ def test_restored_bucket_may_exceed_the_scratch_space(site, request, monkeypatch
         assert state.progress.phase is TransferPhase.DONE, state.progress
         assert {name: client.get_object(BUCKET, name).read() for name in objects} == objects
         assert not list(world.root(provider).glob("var/lib/mesh/seaweedfs/*.staging-*"))
+
+
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("site", ["sparta"], indirect=True)
+@pytest.mark.parametrize(("deleted", "limit"), [(1, 250_000), (12, 1_700_000)])
+def test_provider_needs_room_for_the_difference_and_one_archive(site, monkeypatch, deleted, limit):
+    world, server, _ = site
+    size = 100_000
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 4)
+    with admin(world, "seaweedfs", server, "sparta") as client:
+        for number in range(12):
+            client.put_object(BUCKET, str(number), BytesIO(os.urandom(size)), size)
+        point = run_on(world, "athens")["point"]["id"]
+        world.pull("athens")
+        for number in range(deleted):
+            client.remove_object(BUCKET, str(number))
+    restore(world, f"--at={point}")
+    world.deploy()
+    world.pull("athens")
+    assert limit - size < journal(world).progress.offer.sizes["objects"] < limit
+
+
+@pytest.mark.parametrize(("contract", "name"), [("bucket", BUCKET), ("postgres-database", "notes_athens")])
+def test_orphan_has_the_name_that_its_server_uses(contract, name):
+    orphan = Orphan("resource", APP, "objects", "athens", "server@athens", contract, "notes_athens")
+    assert name in describe_orphan(orphan)
 
 
 class Killed(BaseException):
