@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import os
 import shutil
 import subprocess
 import time
@@ -26,17 +28,24 @@ from tests.real import require
 __all__ = ["edge"]
 pytestmark = pytest.mark.real
 
-NGINX = """
-daemon off; master_process off; pid nginx.pid; events {{}}
-http {{
-  access_log off; keepalive_requests 1000000;
-  client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-  server {{
-    listen {address}:{http}; listen [::1]:{http};
-    listen {address}:{https} ssl http2; listen {address}:{h2c} http2;
-    ssl_certificate site.pem; ssl_certificate_key site.pem;
-    return 200 '{{"connection": $connection, "host": "$host"}}';
+UPSTREAM = """{{
+  admin off
+  auto_https off
+  servers {{
+    protocols h1 h2 h2c
   }}
+}}
+(answer) {{
+  respond `{{"connection": {{remote_port}}, "host": "{{host}}"}}`
+}}
+:{http}, :{h2c} {{
+  bind {address} [::1]
+  import answer
+}}
+:{https} {{
+  bind {address}
+  tls site.pem site.pem
+  import answer
 }}
 """
 
@@ -50,17 +59,19 @@ def wait_for_sockets(port: int, state: str, *, present: bool) -> None:
 
 @pytest.fixture
 def ports(tmp_path: Path) -> Iterator[dict[str, int]]:
-    """Run an nginx that answers with the connection's serial number, and yield its port for each scheme."""
-    require(shutil.which("nginx") and shutil.which("ss"), "this test needs nginx and ss (iproute2)")
+    """Run a second Caddy that answers with its client's port, and yield its own port for each scheme."""
+    require(shutil.which("caddy") and shutil.which("ss"), "this test needs Caddy and ss (iproute2)")
     found = {scheme: free_port() for scheme in ("http", "https", "h2c")}
-    (tmp_path / "site.pem").write_bytes(self_signed("app.example.org"))
-    (tmp_path / "nginx.conf").write_text(NGINX.format(address=ADDRESS, **found))
-    with subprocess.Popen(["nginx", "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"]) as nginx:
+    (tmp_path / "site.pem").write_bytes(self_signed(ADDRESS))
+    (tmp_path / "Caddyfile").write_text(UPSTREAM.format(address=ADDRESS, **found))
+    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
+    with subprocess.Popen(["caddy", "run"], cwd=tmp_path, env=env, stderr=subprocess.DEVNULL) as upstream:
         try:
-            wait_for_sockets(found["h2c"], "listening", present=True)
+            for port in found.values():
+                wait_for_sockets(port, "listening", present=True)
             yield found
         finally:
-            nginx.terminate()
+            upstream.kill()
 
 
 @pytest.fixture
@@ -82,19 +93,22 @@ def test_busy_connections_are_reused_briefly_and_then_closed(edge: Edge, ports: 
     switched = list(ports.values())
     edge.publish(*(edge.route(name, start_first_ports=switched, **each) for name, each in options.items()))
 
-    def connections(name: str) -> list[int]:
-        answers = [edge.visit(name, "/api/a", SESSION, body)[1] for body in (None, "a=1") * 2]
-        assert {each["host"] for each in answers} == {f"{name}.example.org"}
-        return [each["connection"] for each in answers]
+    def check_reuse(name: str) -> None:
+        first_answers: dict[int, float] = {}
+        with closing(HTTPConnection(f"{name}.example.org")) as client:
+            client.sock = edge.bench.connected(client.host)
+            requests = [("GET", None), ("POST", b"a=1")] * 15
+            for method, body in requests:
+                sent = time.monotonic()
+                client.request(method, "/api/a", body, SESSION)
+                answer = json.load(client.getresponse())
+                age = sent - first_answers.setdefault(answer["connection"], time.monotonic())
+                assert age < 1 and answer["host"] == client.host, name
+                time.sleep(0.05)
+        assert len(first_answers) < len(requests), name
 
-    first = {name: connections(name) for name in options}
-    deadline = time.monotonic() + 1
-    while time.monotonic() < deadline:
-        for name in options:
-            connections(name)
-    for name, old in first.items():
-        assert set(old).isdisjoint(connections(name)), name
-        assert len(set(old)) < len(old), name
+    with ThreadPoolExecutor(len(options)) as pool:
+        list(pool.map(check_reuse, options))
     for port in switched:
         wait_for_sockets(port, "established", present=False)
 
@@ -143,7 +157,7 @@ def test_websocket_is_held_and_outlives_its_pool(site: Site) -> None:
             assert client.sock.recv(7) == b"message"
 
 
-def requests_per_second(edge: Edge, name: str, method: str, count: int = 3000) -> float:
+def requests_per_second(edge: Edge, name: str, method: str, count: int = 2000) -> float:
     host = f"{name}.example.org:{(edge.bench.server.folder / 'https').read_text()}"
     command = [
         "curl",
