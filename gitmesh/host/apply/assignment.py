@@ -33,14 +33,7 @@ from gitmesh.host.apply.started_upgrades import check_revert, require_restore_po
 from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.node.state import (
-    APPLIED,
-    APPLYING,
-    FAILED,
-    AppliedAssignment,
-    ManagedDirectory,
-    StateStore,
-)
+from gitmesh.host.node.state import APPLIED, APPLYING, FAILED, AppliedAssignment, ManagedDirectory, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
 from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot, slots_of
 from gitmesh.host.runtimes.units import is_volume_unit

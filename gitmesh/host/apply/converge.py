@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from functools import partial
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec
-from gitmesh.core.model.health import (
-    AssignmentHealth,
-    awaits_sibling,
-)
+from gitmesh.core.model.health import AssignmentHealth, HealthSample, awaits_sibling
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.assignment import directories_of
 from gitmesh.host.apply.health import sample_health, with_early_failure
@@ -40,14 +37,11 @@ from gitmesh.host.apply.summary import (
     with_runtime_reports,
 )
 from gitmesh.host.apply.update import apply
-from gitmesh.host.apply.versions import EarlierLookup, can_roll_back, choose_versions
+from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, can_roll_back, choose_versions
 from gitmesh.host.data.store import allow_commands, apply_updates
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.node.state import (
-    RunHistory,
-    StateStore,
-)
+from gitmesh.host.node.state import AppliedAssignment, StateStore
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime
 from gitmesh.host.runtimes.slots import in_slots
 
@@ -73,112 +67,226 @@ def converge(
     A change is not judged while a provider is unhealthy here, or `reaches_providers` returns False.
     Without `releases`, no version waits for its release jobs. Raises the same errors as `apply`.
     """
-    state = StateStore(root)
-    histories = {id_: clamp_to_now(now, each) for id_, each in state.run_histories().items()}
-    if not root.exists(APPLIED_SINCE_BOOT):
-        histories = {id_: restart_health_watch(each, now) for id_, each in histories.items()}
-    newest = with_due_stops(newest, state.applied().assignments)
-    for id_ in newest.stopped.keys() & histories.keys():
-        if histories[id_].stands.digest:  # only once, so that later pulls write nothing
-            histories[id_] = restart_health_watch(histories[id_], now)
-    paused = manual_overrides(runtime, newest, state.applied().assignments) | dict(paused or {})
-    paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared - newest.stopped.keys()}
-    histories |= {id_: restart_health_watch(histories[id_], now) for id_ in paused.keys() & histories.keys()}
-    halted = [in_slots(each, state.slots(id_)) for id_, each in newest.assignments.items() if id_ in paused]
-    newest = exclude_paused(newest, paused)
-    histories |= promote_outgoing_versions(newest, state.applied().assignments, histories, bundle)
-    histories |= forget_versions_before_upgrades(newest, state.applied().assignments, histories, earlier)
-    outcomes: dict[str, ApplyResult] = {}
-    rejected_lines: dict[str, tuple[str, ...]] = {}
-    undecided: set[str] | None = None
-    while undecided is None or undecided:
-        chosen = choose_versions(
-            newest, earlier, state.applied().assignments, histories=histories, on_hold=on_hold, bundle=bundle
-        )
+    run = _Convergence(
+        root,
+        runtime,
+        newest,
+        earlier,
+        now=now,
+        bundle=bundle,
+        clock=clock or (lambda: now),
+        reaches_providers=reaches_providers,
+    )
+    run.restart_interrupted_watches()
+    run.set_aside_paused(paused or {})
+    run.update_rollback_targets()
+
+    undecided: set[str] = set()
+    while True:
+        chosen = run.choose(on_hold)
         if releases:
             releases.hold_back(chosen, earlier, bundle)
-        results = apply(
-            root,
-            chosen.filled,
-            runtime,
-            now=now,
-            bundle=bundle,
-            earlier=chosen.bundles,
-            clock=clock,
-            has_providers=partial(_has_providers, histories, reaches_providers),
-        )
-        rejected_lines |= {each.assignment: each.lines for each in results if each.rejected}
-        applied = state.applied().assignments
-        for done in results:
-            earlier_pass = outcomes.get(done.assignment)
-            if undecided is None or done.assignment in undecided or (earlier_pass and earlier_pass.updating):
-                outcomes[done.assignment] = done
-        serving = {id_: in_slots(each, applied[id_].slots) for id_, each in chosen.runs.items()}
-        samples = sample_health(runtime, serving, outcomes)
-        seen = now if clock is None else clock()
-        down = {id_ for id_, some in samples.items() if not all(each.health.works for each in some)}
-        excused, revertible = {}, set()
-        for id_ in down & histories.keys():
-            running = chosen.runs[id_]
-            if can_roll_back(running, histories[id_], earlier, bundle):
-                samples[id_] = [with_early_failure(runtime, serving[id_], each) for each in samples[id_]]
-                if (
-                    down.intersection(running.spec.needs) - {id_}
-                    or awaits_sibling(samples[id_], seen)
-                    or not reaches_providers(running.spec)
-                ):
-                    excused[id_] = suspend_health_watch(histories[id_], seen)
-                else:
-                    revertible.add(id_)
-        before, histories = histories, update_histories(chosen, samples, histories, seen, bundle) | excused
-        rejected = record_rejections(chosen, results, histories, seen, bundle)
-        histories |= rejected
-        state.save_run_histories(histories)
-        for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
-            if histories[id_].stands.state is AssignmentHealth.WORKS and not is_start_blocked(samples[id_]):
-                _follow_up(root, runtime, serving[id_], now)
-        undecided = rejected.keys() | {
-            id_ for id_, each in histories.items() if has_failed(each) and not has_failed(before.get(id_))
-        }
+        results = run.update(chosen, undecided)
+        checkup = run.check(chosen)
+        undecided = run.record(chosen, results, checkup)
+        run.follow_up_healthy(chosen, checkup)
         if releases and not undecided:
-            undecided = releases.advance(outcomes, down)
-    with suppress(OSError):  # the next pull detects a full or broken disk again
-        allow_commands(root, (why_ for each in outcomes.values() for why_ in each.failed.values()))
-    for id_ in chosen.runs.keys() & chosen.filled.untouched & chosen.no_rollback_reasons.keys():
-        with suppress(ContainerError):
-            runtime.keep_trying(serving[id_])
-    unhealthy = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in samples.items()}
-    watched = {id_: histories[id_] for id_ in histories.keys() - paused - newest.stopped.keys()}
-    summary = replace(
-        build_summary(newest, chosen, outcomes, watched),
-        stopped=frozenset(newest.stopped),
-        unhealthy=unhealthy,
-        paused=paused,
-        rejected_lines=rejected_lines,
-        releases=releases.conditions if releases else {},
-        with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
-        replaced=frozenset(
-            id_
-            for id_, each in histories.items()
-            if unhealthy.get(id_) and each.worked not in ("", chosen.bundles.get(id_, bundle))
-            if id_ not in revertible
-        ),
-        revertible=frozenset(revertible),
-        remarks=tuple(manual_rollback_remarks(chosen, earlier, histories, unhealthy, bundle)),
-    )
-    return with_runtime_reports(summary, runtime, serving, halted)
+            undecided = releases.advance(run.outcomes, checkup.down)
+        if not undecided:
+            break
+
+    run.follow_up_failed(chosen, checkup)
+    return run.summarise(chosen, checkup, releases)
 
 
-def _has_providers(
-    histories: Mapping[str, RunHistory], reaches: Callable[[AssignmentSpec], bool], spec: AssignmentSpec
-) -> bool:
-    local = (histories[each].stands.state for each in spec.needs if each in histories)
-    return AssignmentHealth.STARTING not in local and reaches(spec)
+class _Checkup(Struct):
+    """The health of the `serving` versions at the time `at`, by assignment."""
+
+    serving: dict[str, FilledAssignment]
+    samples: dict[str, list[HealthSample]]
+    at: int
+    excused: set[str] = field(default_factory=set)
+    """Unhealthy changes that are not judged, because something that they need is down."""
+    revertible: set[str] = field(default_factory=set)
+    """Unhealthy changes that will be rolled back unless they recover."""
+
+    @property
+    def down(self) -> set[str]:
+        return {id_ for id_ in self.samples if self.unhealthy(id_)}
+
+    def unhealthy(self, id_: str) -> tuple[HealthSample, ...]:
+        return tuple(each for each in self.samples[id_] if not each.health.works)
 
 
-def _follow_up(root: RootDir, runtime: Runtime, healthy: FilledAssignment, now: int) -> None:
-    """Mark a healthy assignment's directories as initialised, and start the jobs that it missed."""
-    with suppress(OSError):  # the next pull detects a full or broken disk again
-        apply_updates(root, directories_of(root, runtime, healthy, now).initialised_folders())
-    with suppress(OSError, ContainerError):
-        runtime.catch_up(healthy)
+class _Convergence:
+    """The steps of `converge` in order, and the histories and outcomes that they accumulate."""
+
+    def __init__(
+        self,
+        root: RootDir,
+        runtime: Runtime,
+        newest: FilledDeclaration,
+        earlier: EarlierLookup,
+        *,
+        now: int,
+        bundle: str,
+        clock: Callable[[], int],
+        reaches_providers: Callable[[AssignmentSpec], bool],
+    ) -> None:
+        self._root = root
+        self._runtime = runtime
+        self._earlier = earlier
+        self._now = now
+        self._bundle = bundle
+        self._clock = clock
+        self._reaches_providers = reaches_providers
+        self._state = StateStore(root)
+        self._histories = {id_: clamp_to_now(now, each) for id_, each in self._state.run_histories().items()}
+        self._newest = with_due_stops(newest, self._applied())
+        self._paused: dict[str, str] = {}
+        self._paused_versions: list[FilledAssignment] = []
+        self._rejected_lines: dict[str, tuple[str, ...]] = {}
+        self.outcomes: dict[str, ApplyResult] = {}
+
+    def restart_interrupted_watches(self) -> None:
+        """Give versions their full health timeout again after a boot or a declared stop."""
+        has_booted = not self._root.exists(APPLIED_SINCE_BOOT)
+        for id_, history in self._histories.items():
+            # Only once per stop, so that later pulls write nothing.
+            has_just_stopped = id_ in self._newest.stopped and history.stands.digest
+            if has_booted or has_just_stopped:
+                self._histories[id_] = restart_health_watch(history, self._now)
+
+    def set_aside_paused(self, requested: Mapping[str, str]) -> None:
+        """Exclude the assignments that an operator has paused or overridden on this node."""
+        newest = self._newest
+        reasons = manual_overrides(self._runtime, newest, self._applied()) | dict(requested)
+        pausable = newest.declared - newest.stopped.keys()
+        self._paused = {id_: why for id_, why in reasons.items() if id_ in pausable}
+        for id_ in self._paused.keys() & self._histories.keys():
+            self._histories[id_] = restart_health_watch(self._histories[id_], self._now)
+        for id_, version in newest.assignments.items():
+            if id_ in self._paused:
+                self._paused_versions.append(in_slots(version, self._state.slots(id_)))
+        self._newest = exclude_paused(newest, self._paused)
+
+    def update_rollback_targets(self) -> None:
+        newest, applied = self._newest, self._applied()
+        self._histories |= promote_outgoing_versions(newest, applied, self._histories, self._bundle)
+        self._histories |= forget_versions_before_upgrades(newest, applied, self._histories, self._earlier)
+
+    def choose(self, on_hold: Collection[str]) -> ChosenVersions:
+        return choose_versions(
+            self._newest,
+            self._earlier,
+            self._applied(),
+            histories=self._histories,
+            on_hold=on_hold,
+            bundle=self._bundle,
+        )
+
+    def update(self, chosen: ChosenVersions, undecided: Collection[str]) -> tuple[ApplyResult, ...]:
+        """Apply the chosen versions. Only the first pass has no `undecided` assignments."""
+        results = apply(
+            self._root,
+            chosen.filled,
+            self._runtime,
+            now=self._now,
+            bundle=self._bundle,
+            earlier=chosen.bundles,
+            clock=self._clock,
+            has_providers=self._has_providers,
+        )
+        for result in results:
+            id_ = result.assignment
+            if result.rejected:
+                self._rejected_lines[id_] = result.lines
+            # A later pass finds nothing to do for the others, and would hide what the first one changed.
+            was_updating = id_ in self.outcomes and self.outcomes[id_].updating
+            if not undecided or id_ in undecided or was_updating:
+                self.outcomes[id_] = result
+        return results
+
+    def check(self, chosen: ChosenVersions) -> _Checkup:
+        """Sample every version's health, and decide which unhealthy changes are at fault themselves."""
+        applied = self._applied()
+        serving = {id_: in_slots(each, applied[id_].slots) for id_, each in chosen.runs.items()}
+        samples = sample_health(self._runtime, serving, self.outcomes)
+        checkup = _Checkup(serving, samples, self._clock())
+        for id_ in checkup.down & self._histories.keys():
+            version = chosen.runs[id_]
+            if not can_roll_back(version, self._histories[id_], self._earlier, self._bundle):
+                continue
+            samples[id_] = [with_early_failure(self._runtime, serving[id_], each) for each in samples[id_]]
+            down_providers = checkup.down.intersection(version.spec.needs) - {id_}
+            waits_here = down_providers or awaits_sibling(samples[id_], checkup.at)
+            if waits_here or not self._reaches_providers(version.spec):
+                checkup.excused.add(id_)
+            else:
+                checkup.revertible.add(id_)
+        return checkup
+
+    def record(self, chosen: ChosenVersions, results: Collection[ApplyResult], checkup: _Checkup) -> set[str]:
+        """Save the histories, and return the assignments whose version has just failed."""
+        before = self._histories
+        after = update_histories(chosen, checkup.samples, before, checkup.at, self._bundle)
+        for id_ in checkup.excused:
+            after[id_] = suspend_health_watch(before[id_], checkup.at)
+        rejected = record_rejections(chosen, results, after, checkup.at, self._bundle)
+        self._histories = after | rejected
+        self._state.save_run_histories(self._histories)
+        failed = {id_ for id_ in after if has_failed(after[id_]) and not has_failed(before.get(id_))}
+        return failed.union(rejected)
+
+    def follow_up_healthy(self, chosen: ChosenVersions, checkup: _Checkup) -> None:
+        """Mark the directories of healthy assignments as initialised, and start the jobs that they missed."""
+        for id_ in checkup.samples.keys() & chosen.filled.assignments.keys() & self._histories.keys():
+            works = self._histories[id_].stands.state is AssignmentHealth.WORKS
+            if not works or is_start_blocked(checkup.samples[id_]):
+                continue
+            with suppress(OSError):  # the next pull detects a full or broken disk again
+                directories = directories_of(self._root, self._runtime, checkup.serving[id_], self._now)
+                apply_updates(self._root, directories.initialised_folders())
+            with suppress(OSError, ContainerError):
+                self._runtime.catch_up(checkup.serving[id_])
+
+    def follow_up_failed(self, chosen: ChosenVersions, checkup: _Checkup) -> None:
+        """Allow the commands that errors suggest, and keep starting what cannot be rolled back."""
+        errors = (why for each in self.outcomes.values() for why in each.failed.values())
+        with suppress(OSError):  # the next pull detects a full or broken disk again
+            allow_commands(self._root, errors)
+        for id_ in chosen.runs.keys() & chosen.filled.untouched & chosen.no_rollback_reasons.keys():
+            with suppress(ContainerError):
+                self._runtime.keep_trying(checkup.serving[id_])
+
+    def summarise(
+        self, chosen: ChosenVersions, checkup: _Checkup, releases: ReleaseJobs | None
+    ) -> ApplySummary:
+        histories, stopped = self._histories, frozenset(self._newest.stopped)
+        watched = {id_: histories[id_] for id_ in histories.keys() - self._paused - stopped}
+        unhealthy = {id_: checkup.unhealthy(id_) for id_ in checkup.samples}
+        replaced = set()
+        for id_ in (checkup.down - checkup.revertible) & histories.keys():
+            running_bundle = chosen.bundles.get(id_, self._bundle)
+            if histories[id_].worked not in ("", running_bundle):
+                replaced.add(id_)
+        summary = replace(
+            build_summary(self._newest, chosen, self.outcomes, watched),
+            stopped=stopped,
+            unhealthy=unhealthy,
+            paused=self._paused,
+            rejected_lines=self._rejected_lines,
+            releases=releases.conditions if releases else {},
+            with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
+            replaced=frozenset(replaced),
+            revertible=frozenset(checkup.revertible),
+            remarks=tuple(manual_rollback_remarks(chosen, self._earlier, histories, unhealthy, self._bundle)),
+        )
+        return with_runtime_reports(summary, self._runtime, checkup.serving, self._paused_versions)
+
+    def _applied(self) -> Mapping[str, AppliedAssignment]:
+        return self._state.applied().assignments
+
+    def _has_providers(self, spec: AssignmentSpec) -> bool:
+        local = (self._histories[each].stands.state for each in spec.needs if each in self._histories)
+        return AssignmentHealth.STARTING not in local and self._reaches_providers(spec)

@@ -9,16 +9,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.health import (
-    START_RETRY_SECONDS,
-    Health,
-    HealthSample,
-    HealthState,
-    health_timeout,
-)
-from gitmesh.host.apply.placement import (
-    error_reason,
-)
+from gitmesh.core.model.health import START_RETRY_SECONDS, Health, HealthSample, HealthState, health_timeout
+from gitmesh.host.apply.placement import error_reason
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError

@@ -19,12 +19,7 @@ from gitmesh.core.model.health import (
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
 from gitmesh.host.fill.result import FilledDeclaration
-from gitmesh.host.node.state import (
-    AppliedAssignment,
-    FailedDeclaration,
-    RunHistory,
-    StateStore,
-)
+from gitmesh.host.node.state import AppliedAssignment, FailedDeclaration, RunHistory, StateStore
 
 MAX_REMEMBERED_FAILURES = 8
 """The number of failed declarations remembered per assignment."""

@@ -9,9 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.node.state import (
-    AppliedAssignment,
-)
+from gitmesh.host.node.state import AppliedAssignment
 from gitmesh.host.runtimes.base import Runtime
 
 

@@ -14,19 +14,12 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.order import sort_containers
-from gitmesh.host.apply.placement import (
-    Placement,
-    prune,
-)
+from gitmesh.host.apply.placement import Placement, prune
 from gitmesh.host.apply.result import LEFT, ApplyResult, container_subject, try_step
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import clock
 from gitmesh.host.node.programs import remove_disposable_containers
-from gitmesh.host.node.state import (
-    APPLIED,
-    FAILED,
-    AppliedAssignment,
-)
+from gitmesh.host.node.state import APPLIED, FAILED, AppliedAssignment
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.units import is_volume_unit
 

@@ -8,10 +8,7 @@ from msgspec import field
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.partial_struct import PartialStruct
-from gitmesh.host.apply.placement import (
-    Placement,
-    error_reason,
-)
+from gitmesh.host.apply.placement import Placement, error_reason
 from gitmesh.host.node.programs import ContainerError
 
 LEFT = "left"

@@ -9,24 +9,15 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
-from gitmesh.core.model.health import (
-    AssignmentHealth,
-    HealthSample,
-    rollback_obstacle,
-)
+from gitmesh.core.model.health import AssignmentHealth, HealthSample, rollback_obstacle
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.partial_struct import PartialStruct
-from gitmesh.host.apply.history import (
-    has_failed,
-)
+from gitmesh.host.apply.history import has_failed
 from gitmesh.host.apply.result import LEFT, ApplyResult
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.node.state import (
-    FAILED,
-    RunHistory,
-)
+from gitmesh.host.node.state import FAILED, RunHistory
 from gitmesh.host.runtimes.base import Runtime
 
 

@@ -21,12 +21,8 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.assignment import AssignmentUpdate
 from gitmesh.host.apply.history import has_failed
 from gitmesh.host.apply.order import start_order
-from gitmesh.host.apply.placement import (
-    Placement,
-)
-from gitmesh.host.apply.removal import (
-    leaving_assignments,
-)
+from gitmesh.host.apply.placement import Placement
+from gitmesh.host.apply.removal import leaving_assignments
 from gitmesh.host.apply.restart_groups import restart_groups
 from gitmesh.host.apply.result import ApplyResult, try_step
 from gitmesh.host.apply.start_first import Replacement
@@ -34,11 +30,7 @@ from gitmesh.host.apply.start_rounds import start_in_rounds
 from gitmesh.host.apply.started_upgrades import record_upgrade
 from gitmesh.host.apply.versions import was_rejected
 from gitmesh.host.fill.result import FilledDeclaration
-from gitmesh.host.node.state import (
-    FAILED,
-    AppliedState,
-    StateStore,
-)
+from gitmesh.host.node.state import FAILED, AppliedState, StateStore
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime
 
 

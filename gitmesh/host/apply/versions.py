@@ -12,14 +12,9 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.frozen_text import SECRET_PART
-from gitmesh.core.model.health import (
-    rollback_obstacle,
-)
+from gitmesh.core.model.health import rollback_obstacle
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
-from gitmesh.host.node.state import (
-    AppliedAssignment,
-    RunHistory,
-)
+from gitmesh.host.node.state import AppliedAssignment, RunHistory
 
 EarlierLookup = Callable[[str, str], FilledAssignment | None]
 """A lookup from (bundle name, assignment id) to the assignment, or None if unavailable. It fills in current
