@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -13,16 +13,23 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.names import candidates_hint, matching_ids, only_match
 from gitmesh.app.nodes import access
+from gitmesh.app.nodes.ssh import run_over_ssh
+from gitmesh.core.model.ids import assignment_of, node_of
+from gitmesh.core.model.schedule import RELEASE
 
 if TYPE_CHECKING:
+    from gitmesh.core.model.declaration import Declaration
     from gitmesh.host.data.drivers.database import Database, Restored
 
 
 def locate_database(
     name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None
-) -> access.Target:
-    """Return the database that `name` selects and the route to its server. The SSH host `on` overrides it."""
-    route = access.Route(on or access.HERE)
+) -> tuple[access.Target, access.Target | None]:
+    """Return the database that `name` selects and the route to its server. The SSH host `on` overrides it.
+
+    The second result is the database's service, if it is known to have release jobs on another node.
+    """
+    route, service = access.Route(on or access.HERE), None
     is_here = access.this_node(root) and repo is None and not access.in_a_clone()
     if on is None and root == Path("/") and not is_here:
         from gitmesh.app.nodes.mesh_status import fetch_published
@@ -33,7 +40,15 @@ def locate_database(
             name, [each for one in deployed for each in databases_of(one)], "the mesh"
         )
         name, route = database.to, access.route_to(database.server.node, repo)
-    return access.Target(name, route)
+        id_ = assignment_of(database.to)
+        if node_of(id_) != database.server.node and any(_has_release_jobs(each, id_) for each in deployed):
+            service = access.Target(id_, access.route_to(node_of(id_), repo))
+    return access.Target(name, route), service
+
+
+def _has_release_jobs(declaration: Declaration, id_: str) -> bool:
+    spec = declaration.assignments.get(id_)
+    return spec is not None and any(job.schedule == RELEASE for job in spec.jobs.values())
 
 
 def _select_database(name: str, databases: Sequence[Database], where: str) -> Database:
@@ -91,3 +106,33 @@ def restore_database(
             state = "" if isinstance(error, DroppedError) else f"\n{database.name} is unchanged"
             raise CommandError(f"the dump was not loaded: {error}{state}", error.command) from None
     return database, results[0]
+
+
+def repeat_release_jobs(root: Path, service: access.Target, on_start: Callable[[str], None]) -> None:
+    """Have the service's node migrate a loaded dump. A stopped service does so when it starts."""
+    from gitmesh.fsops import RootDir, exclusive_lock
+    from gitmesh.host.node.enrolment import SERVICE
+    from gitmesh.host.node.home import HOME
+    from gitmesh.host.node.programs import ContainerError, has_systemd, run
+    from gitmesh.host.node.release_ledger import record_restore
+    from gitmesh.host.pull.glance import GLANCE_FILE
+
+    id_ = service.name
+    if service.route.host != access.HERE:
+        if run_over_ssh(service.route, ["restore", "--loaded", "--", id_]) != 0:
+            raise CommandError("the dump is loaded, but its release jobs have not run", repeat_command(id_))
+        return
+    with access.node_errors("restore"), RootDir(root) as files:
+        if not _has_release_jobs(access.local_declaration(root), id_):
+            return
+        with exclusive_lock(root / HOME, announce_lock_wait):
+            files.remove(GLANCE_FILE)
+            record_restore(files, id_, f"file {time.time_ns()}")
+    on_start(id_)
+    if has_systemd(root):
+        with suppress(ContainerError):  # a slow pull continues in the background
+            run("systemctl", "start", SERVICE)
+
+
+def repeat_command(id_: str) -> str:
+    return f"gitmesh restore {id_} --loaded  # as root on {node_of(id_)}"

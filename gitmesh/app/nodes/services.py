@@ -76,14 +76,13 @@ def read_service_settings(
 
 
 def restart_service(
-    root: Path, name: str, container: str | None, on_start: Callable[[str], None], *, restored: bool = False
+    root: Path, name: str, container: str | None, on_start: Callable[[str], None]
 ) -> tuple[str, list[str]]:
     """Restart a service, or one `container`, and return the assignment ID and the restarted containers.
 
     `on_start` receives the ID before the restart. Raises `CommandError` if a container is unhealthy.
     """
     from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.pull.restart import repeat_release_jobs
     from gitmesh.host.pull.restart import restart as restart_here
 
     with node_errors("restart"):
@@ -91,13 +90,6 @@ def restart_service(
         require_running(declaration, id_)
         names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
         on_start(id_)
-        schedules = {job.schedule for job in declaration.assignments[id_].jobs.values()}
-        must_migrate = restored and "release" in schedules
-        if must_migrate and not repeat_release_jobs(read_installation(root), id_, announce_lock_wait):
-            raise CommandError(
-                f"{id_} was not restarted, because its release jobs have not succeeded yet",
-                f"gitmesh sync {id_} && gitmesh restart {id_}",
-            )
         found = restart_here(
             read_installation(root),
             declaration,

@@ -18,7 +18,6 @@ from gitmesh.cli.output.progress import progress_line
 
 @click.command(epilog="Example: gitmesh restart gitea")
 @assignment_options
-@click.option("--restored", is_flag=True, help="First run the release jobs, because a dump was loaded.")
 @format_option
 def restart(
     name: str,
@@ -27,7 +26,6 @@ def restart(
     repo: Path | None,
     credentials: Path | None,
     root: Path,
-    restored: bool,
     form: str,
 ) -> None:
     """Restart a service and wait until it is healthy.
@@ -37,20 +35,10 @@ def restart(
     """
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
-        forward_if_remote(
-            target,
-            "restart",
-            container and f"--container={container}",
-            "--restored" if restored else None,
-            f"--format={form}",
-        )
+        forward_if_remote(target, "restart", container and f"--container={container}", f"--format={form}")
         with progress_line() as show_progress:
             id_, restarted = restart_service(
-                root,
-                target.name,
-                container,
-                lambda id_: show_progress(f"restarting {id_}"),
-                restored=restored,
+                root, target.name, container, lambda id_: show_progress(f"restarting {id_}")
             )
     document = {"v": 1, "assignment": id_, "restarted": restarted}
     click.echo(json.dumps(document) if form == "json" else f"restarted {id_}: {', '.join(restarted)}")

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes import access
 from gitmesh.app.nodes.ssh import run_remote
-from gitmesh.app.restore import locate_database, restore_database
+from gitmesh.app.restore import locate_database, repeat_command, repeat_release_jobs, restore_database
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option, wait_option
@@ -26,7 +26,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.ids import assignment_of, node_of
 
 if TYPE_CHECKING:
     from gitmesh.app.backup.extract import Extraction, ExtractRequest
@@ -78,6 +78,7 @@ _PROGRESS_SECONDS = 15
 @implied_sync_option
 @wait_option("the restored services to run", default=None)
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
+@click.option("--loaded", is_flag=True, hidden=True)  # the service's end of FILE
 @on_option
 @repo_option
 @credentials_option
@@ -98,6 +99,7 @@ def restore(
     yes: bool,
     wait: int | None,
     source: str | None,
+    loaded: bool,
     on: str | None,
     repo: Path | None,
     credentials: Path | None,
@@ -119,6 +121,9 @@ def restore(
     database server's node with your SSH login.
     """
     with report_errors_as(form):
+        if loaded:
+            repeat_release_jobs(root, access.Target(name, access.Route(access.HERE)), _announce_jobs)
+            return
         if extract is not None:
             if file:
                 raise UsageError(f"unexpected argument `{file}`\n--extract takes one PATH, and --to FOLDER")
@@ -150,13 +155,27 @@ def restore(
                 "--at, --only, --place, --allow-fallback and --keep-images cannot be used with a FILE"
             )
     with report_errors_as(form), _open_dump(file, name) as backup:
-        target = locate_database(name, on, root, repo, credentials)
+        target, service = locate_database(name, on, root, repo, credentials)
         if target.route.host != access.HERE:
             options = [f"--format={form}", *([f"--database={source}"] if source else [])]
-            sys.exit(run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup))
-        with access.node_errors("restore"):
-            database, restored = restore_database(root, target.name, source, backup, _progress())
-    click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
+            if code := run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup):
+                sys.exit(code)
+        else:
+            with access.node_errors("restore"):
+                database, restored = restore_database(root, target.name, source, backup, _progress())
+            id_ = assignment_of(database.to)
+            is_local = node_of(id_) == database.server.node
+            if is_local:  # before any output, which fails if the connection was lost
+                repeat_release_jobs(root, access.Target(id_, target.route), _announce_jobs)
+            click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
+            if form != "json" and not (is_local or service or on):
+                click.echo(f"if the service has release jobs, run: {repeat_command(id_)}")
+    if service:
+        repeat_release_jobs(root, service, _announce_jobs)
+
+
+def _announce_jobs(id_: str) -> None:
+    click.echo(f"{id_} repeats its release jobs; `gitmesh status` shows the result", err=True)
 
 
 def _extract(
@@ -306,5 +325,4 @@ def _as_text(database: Database, restored: Restored) -> str:
             "if the service is running, restart it to clear cached data: gitmesh restart "
             f"{database.to.rpartition('.')[0]}",
         )
-    lines.append(f"if it has release jobs, run: gitmesh restart {assignment_of(database.to)} --restored")
     return "\n".join(map(safe, lines))

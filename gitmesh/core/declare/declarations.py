@@ -489,6 +489,10 @@ def _build_credential_checks(resolution: Resolution, own_bindings: Iterable[Bind
         credential = each.contract.credential
         if secret is not None and credential is not None and secret.applier is not None:
             fields = _non_secret_fields(resolution.reader, each)
+            jobs = resolution.mesh.modules[each.consumer.module].jobs.values()
+            if credential.check == "postgres" and any(job.schedule == RELEASE for job in jobs):
+                extensions = declared_asks(resolution.reader, each).get("extensions", ())
+                fields["extensions"] = " ".join(map(str, extensions))
             checks[each.requirement.name] = CheckSpec(credential.check, id_, fields)
     return checks
 

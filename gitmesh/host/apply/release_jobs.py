@@ -31,6 +31,8 @@ from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, can_roll_back
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
+from gitmesh.host.node.data_lock import data_lock
+from gitmesh.host.node.home import BusyError
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import (
     LEDGERS,
@@ -82,6 +84,10 @@ class ReleaseJobs:
         for id_, version in chosen.filled.assignments.items():
             ledger = self._ledger_for(version)
             due = due_jobs(version, ledger)
+            was_rejected = any(each.release == ledger.rejected for each in due)
+            if was_rejected and _can_keep_serving(applied.get(id_), version):
+                # A restore does not excuse a job that already failed before it.
+                ledger.has_no_version = ledger.is_foreign = False
             if ledger.is_foreign and not ledger.has_no_version:
                 # A new release whose job fails must not replace the serving one.
                 ledger.is_foreign = not _is_new_release(version, applied.get(id_), earlier)
@@ -147,7 +153,7 @@ class ReleaseJobs:
         ledger.images = tuple(dict.fromkeys((*ledger.images, *images)))
         ledger.has_no_version = False
         if is_released:
-            ledger.attempt, ledger.is_foreign = ledger.running, False
+            ledger.attempt, ledger.is_foreign, ledger.rejected = ledger.running, False, ""
 
     def _keep_previous(
         self,
@@ -229,9 +235,20 @@ class ReleaseJobs:
         elif why := self._obstacle(version, due[0].job, unavailable):
             message = f"cannot run its release job {due[0].job} yet: {why}"
             self.conditions[id_] = Condition(id_, Reason.AWAITS_BACKEND, message)
+        elif not ledger.has_no_version and self._is_being_backed_up(version):
+            # A schema change would wait for the dump's locks, and every query would queue behind it.
+            message = f"runs its release job {due[0].job} after the current backup"
+            self.conditions[id_] = Condition(id_, Reason.AWAITS_RELEASE, message)
         else:
             self._start(version, due[0], ledger)
             self._report_running(id_, due[0])
+
+    def _is_being_backed_up(self, version: FilledAssignment) -> bool:
+        try:
+            with data_lock(self._root.path, version.spec.as_):
+                return False
+        except BusyError:
+            return True
 
     def _obstacle(self, version: FilledAssignment, job: str, unavailable: Collection[str] = ()) -> str:
         for provider in version.spec.needs:
@@ -271,6 +288,8 @@ class ReleaseJobs:
         elif state in (JobState.FAILED, JobState.TIMED_OUT):
             is_excused = version and attempt.job in version.jobs and self._obstacle(version, attempt.job)
             ledger.attempt = None if is_excused else replace(attempt, error=state.value)
+            if not (ledger.is_foreign or ledger.has_no_version):
+                ledger.rejected = attempt.release
         elif state is JobState.RUNNING:
             self._runner.remove(attempt)  # first, so that no job runs unrecorded
         save_ledger(self._root, attempt.assignment, ledger)

@@ -32,6 +32,7 @@ class ReleaseLedger(Struct):
     - `done`: the `release` of each successful attempt.
     - `outdated`: by job, how many of the first `images` may be too old to migrate the data.
     - `attempt`: the running or failed attempt.
+    - `rejected`: the `release` whose failure kept the previous version serving.
     - `has_no_version`: no version may use the data until the jobs have run.
     - `is_foreign`: the data came from elsewhere, so a failed job does not keep the service down.
     - `restores`, `generation`: the restores and fresh starts that are already accounted for.
@@ -42,6 +43,7 @@ class ReleaseLedger(Struct):
     done: frozenset[str] = frozenset()
     outdated: dict[str, int] = field(default_factory=dict)
     attempt: JobAttempt | None = None
+    rejected: str = ""
     has_no_version: bool = False
     is_foreign: bool = False
     restores: tuple[str, ...] = ()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from gitmesh.core.data.copy_commands import COPIED, HALF
 from gitmesh.host.adapters.base import BackendDownError, RejectedError, ResourceGoneError
@@ -33,6 +33,7 @@ def authenticate(
     hosts: Mapping[str, str] | None = None,
     limit: float = TIMEOUT_SECONDS,
     stamp: str | None = None,
+    extensions: Collection[str] = (),
 ) -> None:
     """Sign in with `login` and `secret` to the server in the contract's `fields`, or raise an error.
 
@@ -41,7 +42,7 @@ def authenticate(
 
     Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` with the backend's message,
     `NoCheckError`, `ResourceGoneError` for a missing or incomplete database, and `MissingStampError` if
-    `stamp` is absent or the backend does not support stamps.
+    `stamp` is absent or the backend does not support stamps. PostgreSQL must also have the `extensions`.
     """
     if stamp is not None and check not in COPIED:
         raise MissingStampError
@@ -52,7 +53,9 @@ def authenticate(
         case "none":
             return
         case "postgres":
-            _check_postgres_login(fields, secret, login, hosts=hosts, limit=limit, stamp=stamp)
+            _check_postgres_login(
+                fields, secret, login, hosts=hosts, limit=limit, stamp=stamp, extensions=extensions
+            )
         case "mariadb":
             _check_mariadb_login(fields, secret, login, hosts=hosts, limit=limit, stamp=stamp)
         case "redis":
@@ -75,6 +78,7 @@ def _check_postgres_login(
     hosts: Mapping[str, str],
     limit: float,
     stamp: str | None,
+    extensions: Collection[str],
 ) -> None:
     """Sign in to the database, and raise `MissingStampError` if it lacks a given copy `stamp`."""
     from gitmesh.host.adapters.postgres_session import PostgresSession  # load the driver only if needed
@@ -83,6 +87,10 @@ def _check_postgres_login(
     tls = fields.get("tls", "disable")
     with PostgresSession(address, port, login, secret, fields["database"], tls=tls, limit=limit) as session:
         session.run("SELECT 1")
+        if extensions:
+            installed = {row[0] for row in session.run("SELECT extname FROM pg_extension")}
+            if missing := sorted(set(extensions) - installed):
+                raise RejectedError(f"the provider has not created the extension {missing[0]}")
         if stamp is not None and session.one("SELECT current_setting('gitmesh.stamp', true)") != stamp:
             raise MissingStampError
 

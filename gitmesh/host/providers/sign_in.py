@@ -108,15 +108,32 @@ def _missing_resource_hint(spec: AssignmentSpec, name: str) -> str:
     return "`gitmesh status` shows when the data went missing"
 
 
-def sign_in(filler: Filler, id_: str, check: CheckSpec, value: SecretValue, stamp: str | None = None) -> None:
+def sign_in(
+    filler: Filler,
+    id_: str,
+    check: CheckSpec,
+    value: SecretValue,
+    stamp: str | None = None,
+    *,
+    with_extensions: bool = False,
+) -> None:
     """Sign in with `value`, raising the errors of `authenticate`."""
     declaration, fields = filler.declaration, {}
     for name, text in check.fields.items():
         filled = filler.fill_text(id_, text)
         if isinstance(filled, str):
             fields[name] = filled
+    extensions = fields.get("extensions", "").split() if with_extensions else []
     login = declaration.secrets[check.secret].login(value.slot)
-    authenticate(check.check, fields, value.value, login, hosts=declaration.addresses, stamp=stamp)
+    authenticate(
+        check.check,
+        fields,
+        value.value,
+        login,
+        hosts=declaration.addresses,
+        stamp=stamp,
+        extensions=extensions,
+    )
 
 
 def _confirm_sign_in(provision_result: ProvisionResult, secret: str, value: SecretValue) -> None:

@@ -17,12 +17,11 @@ from gitmesh.host.apply.order import container_order
 from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledDeclaration
-from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.pause import pause_assignment
-from gitmesh.host.node.programs import ContainerError, has_systemd, run
-from gitmesh.host.node.release_ledger import load_ledger, save_ledger
+from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.release_ledger import load_ledger
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.runtimes.create import create_runtime
@@ -40,20 +39,6 @@ def resume(installation: Installation, declaration: Declaration, id_: str, now: 
         runtime = create_runtime(root, declaration, Values(), installation.runtime)
         runtime.resume(id_)
         return runtime.overruled(id_)
-
-
-def repeat_release_jobs(installation: Installation, id_: str, on_wait: Callable[[str], None]) -> bool:
-    """Start a pull that migrates a loaded dump, and return whether the jobs have succeeded by its end."""
-    with RootDir(installation.root) as root:
-        with exclusive_lock(installation.root / HOME, on_wait):
-            ledger = load_ledger(root, id_)
-            was_down = ledger.has_no_version
-            ledger.forget_data()
-            ledger.has_no_version = was_down  # it already runs on the dump
-            save_ledger(root, id_, ledger)
-        if has_systemd(installation.root):
-            run("systemctl", "start", SERVICE)
-        return not load_ledger(root, id_).is_foreign
 
 
 def restart(

@@ -127,7 +127,7 @@ def test_wrong_node_names_the_assignment(world: World, monkeypatch) -> None:
 
 def test_restore_finds_a_database_by_any_name(settled: World) -> None:
     def locate(name: str) -> str:
-        return locate_database(name, None, Path("/"), settled.mesh, None).name
+        return locate_database(name, None, Path("/"), settled.mesh, None)[0].name
 
     assert {locate(each) for each in ("gitea", "gitea.database", "gitea_athens")} == {"gitea@athens.database"}
     with pytest.raises(UsageError, match=r"gitea\.database"):

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
+from gitmesh.app.nodes.access import Route
+from gitmesh.cli.commands.restore import restore
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import CheckSpec, ContainerSpec, Declaration, DirectorySpec, JobSpec
 from gitmesh.host.apply import start_rounds
@@ -15,6 +19,7 @@ from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
+from gitmesh.host.node.data_lock import data_lock
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import JobAttempt, forget_job_failures, record_restore
 from gitmesh.host.node.state import StateStore
@@ -220,3 +225,46 @@ def test_upgrade_starts_with_its_job_after_the_restore_point(node: ReleaseNode) 
 def test_new_node_recognises_an_earlier_release(node: ReleaseNode) -> None:
     node.pull(with_assignment(release(2), ID, release_images=("sha256:1", "sha256:2")))
     assert node.pull(release(1)) == UPDATE
+
+
+def test_only_a_serving_service_waits_for_its_backup(node: ReleaseNode) -> None:
+    with data_lock(node.root.path, APP.as_):
+        assert "migrate" in node.pull(release(1))
+        assert node.pull(release(2)) == [] and node.reason() is Reason.AWAITS_RELEASE
+    assert node.pull() == ["migrate", *UPDATE]
+
+
+def test_restore_does_not_admit_a_failed_release(node: ReleaseNode) -> None:
+    node.pull(release(1))
+    node.result = JobState.FAILED
+    node.pull(release(2))
+    record_restore(node.root, ID, "r1")
+    assert node.pull() == ["migrate"]
+    assert node.reason() is Reason.RELEASE_FAILED and node.bundle() == "1-x"
+
+
+@pytest.mark.parametrize("server", ["athens", "delphi"])
+def test_loaded_dump_is_migrated(node: ReleaseNode, monkeypatch: pytest.MonkeyPatch, server: str) -> None:
+    database, hosts = Mock(to=f"{ID}.database", server=Mock(node=server)), []
+
+    def ssh(route: Route, arguments: list[str], _: object = None) -> int:
+        hosts.append(route.host)
+        words = [f"--root={node.root.path}", *arguments[1:]]
+        return CliRunner().invoke(restore, words, catch_exceptions=False).exit_code
+
+    replacements = {
+        "app.nodes.mesh_status.fetch_published": lambda *_: Mock(declarations=lambda: {"athens": release(1)}),
+        "app.nodes.access.this_node": lambda _: None,
+        "app.nodes.access.local_declaration": lambda _: release(1),
+        "app.nodes.access.route_to": lambda name, _: Route(name),
+        "app.nodes.ssh.run_over_ssh": ssh,
+        "app.restore.run_over_ssh": ssh,
+        "host.data.drivers.database.databases_of": lambda _: [database],
+        "cli.commands.restore.restore_database": lambda *_: (database, Mock(tables=1, remarks=(), kept=None)),
+    }
+    for name, replacement in replacements.items():
+        monkeypatch.setattr(f"gitmesh.{name}", replacement)
+    node.pull(release(1))
+    assert CliRunner().invoke(restore, ["app", "-"], catch_exceptions=False).exit_code == 0
+    assert hosts == (["athens"] if server == "athens" else ["delphi", "athens"])
+    assert node.pull() == ["stop web", "migrate", "start web"]

@@ -165,6 +165,7 @@ def use_fake_servers(servers: Servers) -> Iterator[None]:
         *,
         hosts: Mapping[str, str],
         stamp: str | None = None,
+        extensions: object = (),
     ) -> None:
         if check == "postgres":
             servers.of(hosts[fields["host"]]).sign_in(login or "", secret, fields["database"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
-from gitmesh.host.pull.provider_readiness import ProviderReadiness
+from gitmesh.host.pull.provider_readiness import provider_problem
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
@@ -62,7 +63,8 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     releases = None
     if runtime.starts_containers:
         runner = SystemdReleaseRunner(node.root, bundle.declaration)
-        releases = ReleaseJobs(node.root, runtime, runner, ProviderReadiness(node, bundle).problem, node.now)
+        problem = partial(provider_problem, bundle.declaration, bundle.values)
+        releases = ReleaseJobs(node.root, runtime, runner, problem, node.now)
     summary = converge(
         node.root,
         runtime,
