@@ -31,8 +31,7 @@ from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, can_roll_back
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
-from gitmesh.host.node.data_lock import data_lock
-from gitmesh.host.node.home import BusyError
+from gitmesh.host.node.data_lock import is_being_dumped
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import (
     LEDGERS,
@@ -235,20 +234,13 @@ class ReleaseJobs:
         elif why := self._obstacle(version, due[0].job, unavailable):
             message = f"cannot run its release job {due[0].job} yet: {why}"
             self.conditions[id_] = Condition(id_, Reason.AWAITS_BACKEND, message)
-        elif not ledger.has_no_version and self._is_being_backed_up(version):
+        elif not ledger.has_no_version and is_being_dumped(self._root.path, id_):
             # A schema change would wait for the dump's locks, and every query would queue behind it.
-            message = f"runs its release job {due[0].job} after the current backup"
+            message = f"runs its release job {due[0].job} after the backup's database dump"
             self.conditions[id_] = Condition(id_, Reason.AWAITS_RELEASE, message)
         else:
             self._start(version, due[0], ledger)
             self._report_running(id_, due[0])
-
-    def _is_being_backed_up(self, version: FilledAssignment) -> bool:
-        try:
-            with data_lock(self._root.path, version.spec.as_):
-                return False
-        except BusyError:
-            return True
 
     def _obstacle(self, version: FilledAssignment, job: str, unavailable: Collection[str] = ()) -> str:
         for provider in version.spec.needs:

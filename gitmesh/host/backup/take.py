@@ -24,6 +24,7 @@ from gitmesh.host.backup.dumps import RunningDump, inspect_source, spare_bytes, 
 from gitmesh.host.backup.points import MANIFEST, point_tags
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository
 from gitmesh.host.backup.state import KEY_SPOOL, SCRATCH
+from gitmesh.host.node.data_lock import dump_lock
 from gitmesh.trust.secret import Secret
 
 MAX_LAG_SECONDS = 3600
@@ -66,8 +67,9 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
             current = _Round(repository, request, scratch, stack)
             current.prepare()
             minutes_late = int(time.monotonic() - started) // 60
-            fallback = not current.capture()
-            dumps = current.finish_dumps()
+            with dump_lock(root.path, request.manifest.assignment):
+                fallback = not current.capture()
+                dumps = current.finish_dumps()
             dumped = time.monotonic()
             manifest = current.upload(dumps, fallback=fallback)
         if time.monotonic() - dumped < MAX_LAG_SECONDS or number == _MAX_ROUNDS:

@@ -1,7 +1,9 @@
-"""The lock that keeps backups and transfers of one application from overlapping."""
+"""The locks that keep backups, transfers and release jobs of one application from overlapping."""
 
 from __future__ import annotations
 
+import fcntl
+import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -12,6 +14,7 @@ from gitmesh.host.node.home import HOME, BusyError, apply_lock
 FENCES = f"{HOME}/fences"
 """One file per identity whose application a transfer has stopped."""
 _LOCKS = "run/gitmesh/data-locks"
+_DUMP_LOCKS = "run/gitmesh/dump-locks"
 
 
 @contextmanager
@@ -25,6 +28,29 @@ def data_lock(root: Path, identity: str) -> Iterator[None]:
         except BusyError:
             raise BusyError(f"a backup or transfer of {identity} is running") from None
         yield
+
+
+@contextmanager
+def dump_lock(root: Path, assignment: str) -> Iterator[None]:
+    """Mark the part of a backup that holds table locks. Its uploads can take days and hold none."""
+    folder = root / _DUMP_LOCKS / assignment
+    make_directory(folder, 0o700)
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def is_being_dumped(root: Path, assignment: str) -> bool:
+    try:
+        with apply_lock(root / _DUMP_LOCKS / assignment):
+            return False
+    except FileNotFoundError:
+        return False
+    except BusyError:
+        return True
 
 
 def is_fenced(root: Path, identity: str) -> bool:

@@ -19,7 +19,7 @@ from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
-from gitmesh.host.node.data_lock import data_lock
+from gitmesh.host.node.data_lock import dump_lock
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import JobAttempt, forget_job_failures, record_restore
 from gitmesh.host.node.state import StateStore
@@ -227,8 +227,8 @@ def test_new_node_recognises_an_earlier_release(node: ReleaseNode) -> None:
     assert node.pull(release(1)) == UPDATE
 
 
-def test_only_a_serving_service_waits_for_its_backup(node: ReleaseNode) -> None:
-    with data_lock(node.root.path, APP.as_):
+def test_only_a_serving_service_waits_for_its_dump(node: ReleaseNode) -> None:
+    with dump_lock(node.root.path, ID):
         assert "migrate" in node.pull(release(1))
         assert node.pull(release(2)) == [] and node.reason() is Reason.AWAITS_RELEASE
     assert node.pull() == ["migrate", *UPDATE]

@@ -16,6 +16,7 @@ from gitmesh.core.model.backup import DAY, WHOLE, PartSize, Point, Retention
 from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
 from gitmesh.host.backup.points import expire_points, fetch_point, list_points, retained_points
 from gitmesh.host.backup.restic import BackupCause, Repository, Saved
+from gitmesh.host.node.data_lock import is_being_dumped
 from tests.host.backup.test_points import fails, repository, slow, take  # noqa: F401 - a fixture
 
 MEDIA: dict[str, Any] = {"extended": True, "live": {"data": ("files/media", "missing")}}
@@ -172,3 +173,20 @@ def test_a_retry_rereads_nothing_and_falls_back(
     point = take(store, data, max_pause=0, previous=scans[-1], extended=True)
     assert [each.unmodified for each in snapshots[:-1]] == [0, 2, 2]
     assert point.fallback and list_points(store, 1) == [point]
+
+
+@slow
+def test_uploads_do_not_delay_release_jobs(store: Repository, data: Path, monkeypatch) -> None:
+    locked, save_live = {}, SourceDirectory.save_live
+
+    def pause():
+        locked["pause"] = is_being_dumped(data.parent, "app@athens")
+        return nullcontext()
+
+    def upload(*arguments):
+        locked["upload"] = is_being_dumped(data.parent, "app@athens")
+        return save_live(*arguments)
+
+    monkeypatch.setattr(SourceDirectory, "save_live", upload)
+    take(store, data, pause=pause, **MEDIA)
+    assert locked == {"pause": True, "upload": False}
