@@ -200,6 +200,8 @@ class PodmanRuntime:
 
         Before the first start, also check that no unmanaged container uses the data or ports.
         """
+        if filled.containers[container].spec.starts_first:
+            traffic_switch.require_nft()
         image = filled.containers[container].spec.image
         self._fetch_image(image)
         self.fetch_for_jobs(filled)

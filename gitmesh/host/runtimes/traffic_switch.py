@@ -10,17 +10,19 @@ do, because programs such as nginx resolve names only at start.
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from gitmesh.core.model.declaration import DUAL_STACK, ContainerSpec
+from gitmesh.core.model.declaration import DUAL_STACK, ContainerSpec, PublishSpec
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.node.programs import ContainerError, run
+from gitmesh.host.node.programs import ERROR, ContainerError, run
 from gitmesh.host.runtimes.base import FILES
 from gitmesh.host.runtimes.slots import declared_name
 from gitmesh.host.runtimes.stable_address import NET_ADDR_SET
+from gitmesh.host.runtimes.unit_text import quote_command
 
 SWITCH_RULES = "run/gitmesh-switch"
 """The folder with the loaded rules, from which they are restored after a firewall reload."""
@@ -124,8 +126,25 @@ def _port_rules(spec: ContainerSpec) -> Iterator[str]:
             yield f"${{ipv6:+meta nfproto ipv6 {match} dnat ip6 to [$ipv6]:{each.listens}}}"
 
 
-def service_lines(assignment: str, slot: str) -> Iterator[tuple[str, str]]:
-    """Yield the lines that run the script. If it fails, the next pull runs it again and reports why."""
+def require_nft() -> None:
+    """Raise `ContainerError` if this node could not forward any traffic to a slot."""
+    if shutil.which("nft") is None:
+        raise ContainerError("`update: start-first` needs nft; install the package nftables on the node")
+
+
+def _free_port_command(port: PublishSpec) -> str:
+    """Return a command that fails like podman if a program has the port. The rules would take its traffic."""
+    rivals = ("",) if port.address in _ALL_ADDRESSES else (f" {port.address}", " 0.0.0.0", " *")
+    patterns = " ".join(f"-e '{each}:{port.port} '" for each in rivals)
+    error = f"{ERROR}cannot forward port {port.port}: address already in use"
+    script = f"if ss -Hltn | grep -qF {patterns}; then echo '{error}'; exit 1; fi"
+    return quote_command(["/bin/sh", "-c", script])
+
+
+def service_lines(assignment: str, slot: str, spec: ContainerSpec) -> Iterator[tuple[str, str]]:
+    """Yield a slot's unit lines. If the script fails, the next pull runs it again and reports why."""
+    for port in spec.publish:
+        yield "ExecStartPre", _free_port_command(port)
     yield "ExecStartPost", f"-/bin/sh /{script_path(assignment, slot)} up %N"
     yield "ExecStopPost", f"-/bin/sh /{script_path(assignment, slot)} down %N"
 

@@ -185,7 +185,8 @@ def assignment_units(owner: MeshOwner, filled: FilledAssignment) -> Iterator[Uni
             shared[network.name] = network
             unit = _joining_after_start(unit, network)
         if container.spec.starts_first:  # last, because the rules need the IPv6 address
-            unit = replace(unit, service=(*unit.service, *traffic_switch.service_lines(filled.id, name)))
+            switching = traffic_switch.service_lines(filled.id, name, container.spec)
+            unit = replace(unit, service=(*unit.service, *switching))
         containers.append(unit)
     yield from shared.values()
     yield from containers
