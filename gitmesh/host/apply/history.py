@@ -20,6 +20,7 @@ from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.state import AppliedAssignment, FailedDeclaration, RunHistory, StateStore
+from gitmesh.host.runtimes.slots import declared_name
 
 MAX_REMEMBERED_FAILURES = 8
 """The number of failed declarations remembered per assignment."""
@@ -112,7 +113,8 @@ def update_histories(
         if is_start_blocked(seen):
             continue
         digest, history = chosen.runs[id_].digest, histories.get(id_)
-        watch = assess_health(None if history is None else history.stands, digest, seen, now)
+        named = [replace(each, container=declared_name(each.container)) for each in seen]
+        watch = assess_health(None if history is None else history.stands, digest, named, now)
         worked, bad = ("", {}) if history is None else (history.worked, dict(history.bad))
         name = chosen.bundles.get(id_, bundle)
         if watch.state is AssignmentHealth.WORKS:

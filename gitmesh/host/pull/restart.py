@@ -19,7 +19,7 @@ from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import Installation
-from gitmesh.host.node.pause import pause_assignment
+from gitmesh.host.node.pause import active_pause, pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import load_ledger
 from gitmesh.host.pull.last_applied import last_applied
@@ -100,6 +100,8 @@ def _restart_start_first(
     """
     if not node.state.slots(id_):
         return ()
+    if id_ in paused_assignments(node.root, node.now) or active_pause(node.root, None, node.now):
+        return ()  # an update would undo the operator's edits, and no pull would finish it
     lock = partial(exclusive_lock, node.root.path / HOME)
     new_runtime = partial(create_runtime, node.root, declaration, Values(), node.installed.runtime)
     with lock(on_wait):
@@ -132,8 +134,10 @@ def _restart_start_first(
         if not result.updating or result.failed:
             break
         time.sleep(1)
-    kept = set(old.values()).intersection(node.state.slots(id_).values()).difference(result.started)
-    if kept:
+    after = node.state.applied().assignments[id_]
+    kept = set(old.values()).intersection(after.slots.values()).difference(result.started)
+    awaits_switch = any(each.since is None for each in after.draining.values())
+    if kept or awaits_switch:
         why = "; ".join(result.failed.values()) or result.rejected or "its replacement did not become healthy"
         raise ContainerError(f"{id_} keeps serving from its old container: {why}")
     return old.keys()

@@ -19,9 +19,12 @@ from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.pause import pause_assignment, pause_here
+from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.pull import boot
+from gitmesh.host.pull import boot, restart
 from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.trust.documents import ReportedPause
 from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
 from tests.host.fake_node import SECRETS, record_operations
 from tests.host.sample_declaration import (
@@ -266,3 +269,53 @@ def test_boot_restores_the_password_of_the_serving_slot(
     monkeypatch.setattr(boot, "LocalNode", Mock())
     boot.boot(Mock(root=node.path), 200)
     assert (node.path / SECRETS / ID / slot / "password").read_text() == password
+
+
+def test_failure_after_the_switch_names_the_declared_container(node: SwitchingNode) -> None:
+    node.pull(2, 100)
+    node.make_unhealthy(2)
+    node.pull(2, 110)
+    node.pull(2, 170)
+    (failure,) = node.summary.failing
+    assert failure.rolled_back
+    assert "web" in failure.why and "web_" not in failure.why
+
+
+def test_rotation_reaches_the_serving_version_after_a_rejection(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    node.pull(2, 160)
+    for now in (200, 260):
+        summary = node.settle(3, version(2), now, rotated(DATABASE, "the next one"))
+    assert (node.bundle(), reasons(summary)) == ("1-x", [Reason.ROLLED_BACK])
+    assert (node.path / SECRETS / ID / node.runtime.serving / "password").read_text() == "the next one"
+
+
+def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    local = Mock(root=node.root, state=StateStore(node.root), now=100, applied_ids=lambda: [ID])
+    monkeypatch.setattr(restart, "LocalNode", Mock(read=lambda *_: local))
+    monkeypatch.setattr(restart, "create_runtime", lambda *_: node.runtime)
+    monkeypatch.setattr(restart, "last_applied", lambda _: fill(version(1), VALUES).assignments)
+    restart.restart(Mock(root=node.path), version(1), ID, containers=["web"], now=100, on_wait=print)
+
+
+def test_restart_fails_if_traffic_cannot_switch(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    restart_web(node, monkeypatch)
+    assert node.runtime.take() == ["start web_b", "switch web_b", "stop web_a"]
+    monkeypatch.setattr(node.runtime, "switch", Mock(side_effect=ContainerError("no rules")))
+    with pytest.raises(ContainerError, match="no rules"):
+        restart_web(node, monkeypatch)
+
+
+@pytest.mark.parametrize("whole_node", [False, True])
+def test_restart_keeps_manual_edits_during_a_pause(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, whole_node: bool
+) -> None:
+    if whole_node:
+        pause_here(node.root, "repair", 200)
+    else:
+        pause_assignment(node.root, ID, ReportedPause("repair", 200), 100)
+    edited = f"{SECRETS}/{ID}/web_a/password"
+    node.root.write(edited, b"edited")
+    restart_web(node, monkeypatch)
+    assert (node.runtime.serving, node.root.read_if_there(edited)) == ("web_a", b"edited")
