@@ -27,10 +27,6 @@ class SpaceNeed(Struct, frozen=True):
     size: int
     entries: int
 
-    @property
-    def is_download(self) -> bool:
-        return f"/{TRANSFERS}/" in str(self.folder)
-
 
 def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
     """Check the space once per attempt, before the first download. Afterwards, the disks are watched.
@@ -106,8 +102,6 @@ def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
     # Backups continue after a refusal, so the newest point may soon hold the unwanted data.
     command = f"gitmesh restore {transfer.assignment} --at {largest.source.location}"
     options = ["free up space there"]
-    if any(each.part.target.kind is Storage.BUCKET and not each.is_download for each in needs):
-        options.append("wait about 15 minutes for the server to release just-deleted objects")
     if largest.target.kind is Storage.DIRECTORY:
         options.append(f"use another disk with `--place {largest.name}=PATH`")
     else:
@@ -120,7 +114,7 @@ def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
 
 
 def _describe_relocation(need: SpaceNeed) -> str:
-    if need.is_download:
+    if f"/{TRANSFERS}/" in str(need.folder):
         return f"mount a larger disk at /{TRANSFERS}"
     command = f"gitmesh place {need.part.target.provider} data PATH --sync"
     return f"move the server to a larger disk with `{command}`"

@@ -141,7 +141,6 @@ def test_refused_bucket_names_the_remedy_for_the_full_disk(tmp_path: Path, folde
         check_space(transfer, [SpaceNeed(part, tmp_path / folder, 1 << 60, 1)])
     is_download, message = TRANSFERS in folder, str(raised.value)
     assert (TRANSFERS in message, "place s3@athens data" in message) == (is_download, not is_download)
-    assert ("15 minutes" in message) == (not is_download)
 
 
 @pytest.mark.system
