@@ -43,7 +43,7 @@ def in_slots(filled: FilledAssignment, slots: Mapping[str, str]) -> FilledAssign
         containers[slots.get(name, name)] = replace(container, spec=spec, hostname=hostname)
     jobs = dict(filled.jobs)
     for name, job in filled.jobs.items():
-        if job.spec.container in slots:
+        if job.spec.container is not None and job.spec.container in slots:
             jobs[name] = replace(job, spec=replace(job.spec, container=slots[job.spec.container]))
     renamed = replace(
         filled.spec,
