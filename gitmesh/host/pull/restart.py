@@ -16,12 +16,14 @@ from gitmesh.host.apply.due_jobs import due_jobs
 from gitmesh.host.apply.order import container_order
 from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import Values
-from gitmesh.host.fill.result import FilledDeclaration
+from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
+from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.pause import active_pause, pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import load_ledger
+from gitmesh.host.node.state import AppliedAssignment
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.runtimes.create import create_runtime
@@ -116,7 +118,7 @@ def _restart_start_first(
         # An update would also start the containers that an operator has stopped.
         if not old or runtime.overruled(id_):
             return ()
-        filled, bundle = last_applied(node).get(id_), node.state.accepted_name()
+        filled = last_applied(node).get(id_)
         if filled is None:
             return ()
         node.state.save_assignment(
@@ -124,13 +126,14 @@ def _restart_start_first(
         )
     while True:
         with lock():
-            if node.state.accepted_name() != bundle:
+            current = node.state.applied().assignments.get(id_)
+            if current is None or _is_superseded(node, filled, record, current):
                 raise ContainerError(
                     "a new deployment has taken over the restart; wait for it with `gitmesh sync`"
                 )
             others = frozenset(node.applied_ids()) - {id_}
             only = FilledDeclaration({id_: filled}, (), (), untouched=others)
-            (result,) = apply(node.root, only, new_runtime(), now=int(time.time()), bundle=record.bundle)
+            (result,) = apply(node.root, only, new_runtime(), now=int(time.time()), bundle=current.bundle)
         if not result.updating or result.failed:
             break
         time.sleep(1)
@@ -141,3 +144,16 @@ def _restart_start_first(
         why = "; ".join(result.failed.values()) or result.rejected or "its replacement did not become healthy"
         raise ContainerError(f"{id_} keeps serving from its old container: {why}")
     return old.keys()
+
+
+def _is_superseded(
+    node: LocalNode, filled: FilledAssignment, initial: AppliedAssignment, current: AppliedAssignment
+) -> bool:
+    """Return whether a pull has begun to change, stop or move the service since its restart began."""
+    identities = {each.identity for each in filled.containers.values()}
+    return (
+        current.stopped
+        or current.digest not in (initial.digest, filled.digest)
+        or any(each.identity not in identities for each in current.candidates.values())
+        or is_fenced(node.root.path, filled.spec.as_)
+    )

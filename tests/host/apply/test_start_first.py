@@ -319,3 +319,23 @@ def test_restart_keeps_manual_edits_during_a_pause(
     node.root.write(edited, b"edited")
     restart_web(node, monkeypatch)
     assert (node.runtime.serving, node.root.read_if_there(edited)) == ("web_a", b"edited")
+
+
+@pytest.mark.parametrize("deployed", [1, 2])
+def test_restart_yields_only_to_a_change_of_its_own_service(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, deployed: int
+) -> None:
+    def pull_meanwhile(_: float) -> None:
+        StateStore(node.root).accept(2, {"deploy.json": b"{}"})
+        node.make_unhealthy(2)
+        node.settle(2, version(deployed), 100)
+
+    node.make_unhealthy(1)
+    monkeypatch.setattr("time.sleep", pull_meanwhile)
+    if deployed == 1:
+        restart_web(node, monkeypatch)
+        assert (node.runtime.serving, node.bundle()) == ("web_b", "2-x")
+    else:
+        with pytest.raises(ContainerError):
+            restart_web(node, monkeypatch)
+        assert node.pull(2, 101) == ["start web_b", "stop web_b", "start web_b"]
