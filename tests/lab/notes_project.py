@@ -44,7 +44,7 @@ def upgrade():
 
 def module() -> str:
     """Return the guide's module with the lab's registry, a shorter schedule and a job for Alembic."""
-    text = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _MODULE).replace("at: daily", "at: every 5m")
+    text = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _MODULE).replace("at: daily", "at: '*:0/5'")
     return text + "  alembic: {at: release, like: web, command: [alembic, upgrade, head]}\n"
 
 

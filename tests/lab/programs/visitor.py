@@ -6,6 +6,7 @@ retried. Half of them are POSTs, which the proxy cannot repeat either.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import ssl
@@ -13,16 +14,15 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from itertools import cycle
-from multiprocessing import Process
 from pathlib import Path
-from threading import Event
+from threading import Event, Thread
 from typing import Any
 from urllib.request import urlopen
 
+from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed
-from websockets.sync.client import connect
 
 SITE, LOG = sys.argv[1:]
 CONTEXT = ssl.create_default_context()
@@ -47,22 +47,29 @@ def request(kind: str, body: bytes | None) -> None:
         visit["server"] = json.load(response)
 
 
-def hold_websocket() -> None:
+async def hold_websocket() -> None:
+    """Log each connection with the time since the previous one last responded."""
+    last_pong = time.time()
     while True:
-        with suppress(ConnectionClosed), ExitStack() as stack:
-            with logged("websocket") as visit:
-                socket = stack.enter_context(connect(f"wss://{SITE}/", ssl=CONTEXT))
-                visit["server"] = json.loads(socket.recv(10))
-            if "error" in visit:
-                time.sleep(1)
-            else:
-                socket.recv()
+        with logged("websocket") as visit:
+            visit["began"] = last_pong
+            socket = await connect(f"wss://{SITE}/", ssl=CONTEXT)
+            visit["server"] = json.loads(await socket.recv())
+        if "error" in visit:
+            await asyncio.sleep(1)
+            continue
+        with suppress(ConnectionClosed):
+            while True:
+                pong = await socket.ping()
+                await pong
+                last_pong = time.time()
+                await asyncio.sleep(0.2)
 
 
 if __name__ == "__main__":
     stopped, began = Event(), time.monotonic()
     signal.signal(signal.SIGTERM, lambda *_: stopped.set())
-    Process(target=hold_websocket, daemon=True).start()
+    Thread(target=asyncio.run, args=(hold_websocket(),), daemon=True).start()
     with ThreadPoolExecutor(900) as pool:
         for tick, (kind, body) in enumerate(cycle(REQUESTS)):
             time.sleep(max(0, began + tick / RATE - time.monotonic()))
