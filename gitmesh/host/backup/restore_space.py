@@ -11,10 +11,11 @@ from msgspec import Struct
 from gitmesh.core.model.transfer import Part, Storage, Transfer, TransferProgress
 from gitmesh.host.backup.batches import Extent
 from gitmesh.host.backup.point_source import PointSource
-from gitmesh.host.data.drivers.base import NoSpaceError, PointTarget
+from gitmesh.host.data.drivers.base import CompactingTarget, NoSpaceError, PointTarget, TransferError
 from gitmesh.host.data.executor import Executor
 from gitmesh.host.data.journal import TRANSFERS
 from gitmesh.host.node.disks import mount_of
+from gitmesh.host.node.programs import ContainerError
 
 _MAX_RESERVE_BYTES = 1 << 30
 
@@ -51,10 +52,26 @@ def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
             if part.target.kind is Storage.BUCKET and part in executor.outgoing:
                 extents[part] = Extent(source.largest_download(), 1)
             elif part.name in replaced:  # a batch is trimmed after its download
-                extents[part] = Extent(extent.size + source.largest_download(), extent.entries)
+                untrimmed = sum(each.size for each in source.bucket_batches())
+                peak = min(extent.size + source.largest_download(), untrimmed)
+                extents[part] = Extent(peak, extent.entries)
     executor.record(replaced=replaced or None)
-    check_space(executor.transfer, _space_needs(executor, extents))
+    needs = list(_space_needs(executor, extents))
+    try:
+        check_space(executor.transfer, needs)
+    except NoSpaceError as shortage:
+        _compact_targets(executor, shortage)
+        check_space(executor.transfer, needs)
     executor.root.write(receipt, b"")
+
+
+def _compact_targets(executor: Executor, shortage: NoSpaceError) -> None:
+    for part in executor.incoming:
+        if isinstance(target := executor.target(executor.context(part)), CompactingTarget):
+            try:
+                target.compact()
+            except (TransferError, ContainerError) as error:
+                raise NoSpaceError(f"cannot compact {part.name} ({error}); {shortage}") from None
 
 
 def _space_needs(executor: Executor, extents: Mapping[Part, Extent]) -> Iterator[SpaceNeed]:
@@ -102,6 +119,8 @@ def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
     # Backups continue after a refusal, so the newest point may soon hold the unwanted data.
     command = f"gitmesh restore {transfer.assignment} --at {largest.source.location}"
     options = ["free up space there"]
+    if largest.target.kind is Storage.BUCKET and not any(TRANSFERS in str(each.folder) for each in needs):
+        options[0] += " (SeaweedFS needs up to 1.1 GB free to release deleted objects)"
     if largest.target.kind is Storage.DIRECTORY:
         options.append(f"use another disk with `--place {largest.name}=PATH`")
     else:

@@ -53,7 +53,7 @@ def target_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
         case Storage.BUCKET:
             from gitmesh.host.data.drivers.bucket import BucketTarget  # as above
 
-            return BucketTarget(context, _bucket_server(node, bundle, end))
+            return BucketTarget(context, _bucket_server(node, bundle, end), _bucket_container(bundle, end))
         case Storage.CLUSTER:
             source = DirectorySource(context, node.applied_declaration(context.transfer.writer))
             versions = partial(_old_and_new_version, node, bundle, context.transfer)
@@ -76,6 +76,14 @@ def _bucket_server(node: LocalNode, bundle: OpenedBundle, end: Endpoint) -> Back
     if backend is None:
         raise TransferError(f"the vault has not delivered {provision.admin}")
     return backend
+
+
+def _bucket_container(bundle: OpenedBundle, end: Endpoint) -> str | None:
+    """Return the server's container, or None if a custom module has renamed it."""
+    spec, module = bundle.declaration.assignments[end.provider], end.provider.partition("@")[0]
+    if "seaweedfs" not in spec.containers:
+        return None
+    return f"{bundle.declaration.name}.{module}.seaweedfs"
 
 
 def _old_and_new_version(

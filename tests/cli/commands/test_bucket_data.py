@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from contextlib import suppress
 from io import BytesIO
@@ -25,6 +26,7 @@ from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.bucket import _RESERVE_BYTES
 from gitmesh.host.data.drivers.bucket_archive import list_objects
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE
+from gitmesh.host.node.programs import run
 from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.vault.local_reveal import value_in_use
 from tests.cli.commands.test_backup import APP, MODULE, backup, deploy, gitmesh, run_on
@@ -243,6 +245,55 @@ def test_provider_needs_room_for_the_difference_and_one_archive(site, monkeypatc
     world.deploy()
     world.pull("athens")
     assert limit - size < journal(world).progress.offer.sizes["objects"] < limit
+
+
+@pytest.mark.real
+@pytest.mark.system
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("site", ["athens", "sparta"], indirect=True)
+def test_emptied_bucket_is_restored_into_its_own_space(site, request, monkeypatch):
+    (world, server, _), provider = site, request.node.callspec.params["site"]
+    objects = {str(number): os.urandom(500_000) for number in range(12)}
+    folder, describe_shortage = (
+        world.root(provider) / "var/lib/mesh/seaweedfs/data",
+        restore_space._describe_shortage,
+    )
+    master = ".".join(re.findall(r"-master\.port\S*=(\d+)", " ".join(server.command)))
+
+    def run_without_container(*command, limit):
+        assert command[:2] == ("podman", "exec") and command[2].endswith(".seaweedfs.seaweedfs")
+        time.sleep(2)  # the filer passes deletions on about once a second
+        words = (each.replace(":9333", f":{master}") for each in command[3:])
+        return run("env", f"PATH={server.environment['PATH']}", *words, limit=limit)
+
+    def shortage_on_small_disk(needs):
+        """Simulate a disk with room for the bucket once, but not twice."""
+        needed = sum(each.size - _RESERVE_BYTES for each in needs if each.folder == folder)
+        return "full" if needed + volume.stat().st_size > 9_000_000 else describe_shortage(needs)
+
+    monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 2)
+    monkeypatch.setattr("gitmesh.host.data.drivers.bucket.run", run_without_container)
+    monkeypatch.setattr(restore_space, "_describe_shortage", shortage_on_small_disk)
+    with admin(world, "seaweedfs", server, provider) as client:
+        for name, content in objects.items():
+            client.put_object(BUCKET, name, BytesIO(content), len(content))
+        [volume] = server.folder.glob(f"{BUCKET}_*.dat")
+        (folder / volume.name).symlink_to(volume)
+        point = run_on(world, "athens")["point"]["id"]
+        world.pull("athens")
+        for name in objects:
+            client.remove_object(BUCKET, name)
+        restore(world, f"--at={point}")
+        world.deploy()
+        for _ in range(15):
+            for node in sorted({"athens", provider}):
+                world.pull(node)
+            if journal(world).settled:
+                break
+
+        assert journal(world).progress.phase is TransferPhase.DONE, journal(world).progress
+        assert {name: client.get_object(BUCKET, name).read() for name in objects} == objects
+        assert list(contents(client)) == [BUCKET]
 
 
 @pytest.mark.parametrize(("contract", "name"), [("bucket", BUCKET), ("postgres-database", "notes_athens")])

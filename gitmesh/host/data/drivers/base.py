@@ -104,6 +104,14 @@ class PointTarget(Protocol):
         """Estimate the bytes that an export adds to each folder. `files` is 0 if it is unknown."""
 
 
+@runtime_checkable
+class CompactingTarget(Protocol):
+    """A target driver whose server holds on to the space of deleted data."""
+
+    def compact(self) -> None:
+        """Ask the server to free that space, and wait for it."""
+
+
 class TargetDriver(Protocol):
     """The end that receives the data. Only `promote` touches data that is in use."""
 

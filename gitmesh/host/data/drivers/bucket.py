@@ -41,9 +41,12 @@ from gitmesh.host.data.drivers.directory import is_mount_point, staging_path
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.disks import has_free_space
+from gitmesh.host.node.programs import last_line, run
 
 _RESERVE_BYTES = 256 << 20
 """The free space below which the bundled SeaweedFS module stops accepting writes."""
+_COMPACTION_SECONDS = 360
+"""How long SeaweedFS waits for the compaction of one volume file."""
 CHECKPOINT_BYTES = 256 << 20
 """How much of the previous objects is copied again after an interruption."""
 
@@ -90,6 +93,7 @@ class BucketTarget(Struct, frozen=True):
 
     context: PartContext
     backend: Backend
+    container: str | None = None
 
     @property
     def _identity(self) -> str:
@@ -134,6 +138,22 @@ class BucketTarget(Struct, frozen=True):
         kept, archive = self._kept_bytes(), size // files if files else 0
         return {self._data_folder: kept + size + archive + _RESERVE_BYTES}
 
+    def compact(self) -> None:
+        bucket = dns_label(self._identity)
+        files = self._data_folder.glob(f"{bucket}_*.dat")
+        volumes = [each.stem.rpartition("_")[2] for each in files]
+        if self.container is None or not volumes:
+            return
+        self.context.doing(f"freeing the space of deleted objects in {bucket}")
+        # Unless the volumes are named, SeaweedFS sleeps for ten seconds between them.
+        vacuum = f"volume.vacuum -garbageThreshold=0.05 -volumeId={','.join(volumes)}"
+        # Only the master can start a compaction, and it listens only inside the container.
+        script = 'printf "lock\\n%s\\nunlock\\n" "$1" | weed shell -master=127.0.0.1:9333'
+        limit = _COMPACTION_SECONDS * len(volumes)
+        done = run("podman", "exec", self.container, "sh", "-c", script, "sh", vacuum, limit=limit)
+        if done.returncode:
+            raise TransferError(last_line(done.stderr) or "the compaction was interrupted")
+
     def inbox(self) -> Path:
         root, folder = self.context.root, self.context.scratch / "inbox"
         # A point's segments wait in the space that their objects will take. 0.3.0 may have filled `folder`.
@@ -164,7 +184,8 @@ class BucketTarget(Struct, frozen=True):
         state, bucket = self.context.load(_Promotion), dns_label(self._identity)
         with _admin_session(self.backend) as client:
             if not state.started:
-                kept = self._keep_previous(client, state) if client.bucket_exists(bucket) else None
+                has_previous = client.bucket_exists(bucket) and next(self._previous_objects(client), None)
+                kept = self._keep_previous(client, state) if has_previous else None
                 state = replace(state, started=True, kept=kept)
                 self.context.save(state)
             if not state.loaded:
