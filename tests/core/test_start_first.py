@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from copy import deepcopy
 
 import pytest
@@ -93,6 +94,14 @@ def availability(before, after):
 )
 def test_unsafe_container_is_refused(edits):
     assert Code.START_FIRST_UNSAFE in resolve_next(EMPTY, shop(edits))[1]
+
+
+@pytest.mark.parametrize("address", ["athens.example.org", "fd00::2"])
+def test_switched_port_needs_an_ipv4_address(address):
+    text = mesh_files(BASE_CASE)["nodes/athens.yaml"].decode()
+    node = {"nodes/athens.yaml": re.sub(r"address: [\d.]+", f"address: '{address}'", text)}
+    assert resolve_next(EMPTY, shop({}) | node)[1] == {Code.START_FIRST_UNSAFE}
+    assert not resolve_next(EMPTY, shop({"containers.web.update": None}) | node)[1]
 
 
 def test_worker_may_write_what_the_container_reads():

@@ -37,6 +37,7 @@ from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.setting_checks import check_settings
 from gitmesh.core.resolve.stops import check_stops
+from gitmesh.core.resolve.switched_ports import check_switched_ports
 from gitmesh.core.resolve.transfer_checks import check_restores, check_transfers
 from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
 
@@ -221,6 +222,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_newer_keys,
     check_backup_exclusions,
     check_grants,
+    check_switched_ports,
     check_addresses,
     # Prerequisites for starting.
     check_cycles,

@@ -204,7 +204,7 @@ class _Convergence:
             # A later pass finds nothing to do for the others, and would hide what the first one changed.
             was_updating = id_ in self.outcomes and self.outcomes[id_].updating
             if not undecided or id_ in undecided or was_updating:
-                self.outcomes[id_] = result
+                self.outcomes[id_] = replace(result, updating=result.updating or id_ in chosen.postponed)
         return results
 
     def check(self, chosen: ChosenVersions) -> _Checkup:
@@ -273,7 +273,7 @@ class _Convergence:
         summary = replace(
             build_summary(self._newest, chosen, self.outcomes, watched),
             stopped=stopped,
-            unhealthy=unhealthy,
+            unhealthy=unhealthy | self._check_outgoing(chosen),
             paused=self._paused,
             rejected_lines=self._rejected_lines,
             releases=releases.conditions if releases else {},
@@ -283,6 +283,18 @@ class _Convergence:
             remarks=tuple(manual_rollback_remarks(chosen, self._earlier, histories, unhealthy, self._bundle)),
         )
         return with_runtime_reports(summary, self._runtime, checkup.serving, self._paused_versions)
+
+    def _check_outgoing(self, chosen: ChosenVersions) -> dict[str, tuple[HealthSample, ...]]:
+        """Return the unhealthy containers that serve in place of a deferred version, without judging it."""
+        serving = {}
+        for id_, wanted in chosen.runs.items():
+            if id_ in self.outcomes and self.outcomes[id_].deferred:
+                was = self._applied()[id_]
+                version = in_slots(self._earlier(was.bundle, id_) or wanted, was.slots)
+                started = {name: each for name, each in version.containers.items() if name in was.containers}
+                serving[id_] = replace(version, containers=started)
+        checkup = _Checkup(serving, sample_health(self._runtime, serving, {}), self._now)
+        return {id_: checkup.unhealthy(id_) for id_ in sorted(checkup.down)}
 
     def _applied(self) -> Mapping[str, AppliedAssignment]:
         return self._state.applied().assignments

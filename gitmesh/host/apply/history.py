@@ -17,7 +17,7 @@ from gitmesh.core.model.health import (
     upgrading_containers,
 )
 from gitmesh.host.apply.result import ApplyResult
-from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
+from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, deploy_number
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.state import AppliedAssignment, FailedDeclaration, RunHistory, StateStore
 from gitmesh.host.runtimes.slots import declared_name
@@ -122,7 +122,10 @@ def update_histories(
                 worked = name
             bad.pop(digest, None)
         elif watch.state is AssignmentHealth.FAILED and digest not in bad:
-            bad[digest] = FailedDeclaration(_deploy_number(name), watch.why, now)
+            bad[digest] = FailedDeclaration(deploy_number(name), watch.why, now)
+        if not any(each.starts_first for each in chosen.runs[id_].spec.containers.values()):
+            # gitmesh 0.3.0 cannot read this key, and the node may return to it.
+            bad = {key: replace(each, rejected=False) for key, each in bad.items()}
         recent = sorted(bad.items(), key=lambda item: item[1].since)[-MAX_REMEMBERED_FAILURES:]
         found[id_] = RunHistory(watch, worked, dict(recent))
     return found
@@ -151,11 +154,7 @@ def record_rejections(
         if result.rejected and result.assignment in chosen.runs:
             id_ = result.assignment
             history = histories.get(id_, RunHistory(HealthWatch("", AssignmentHealth.STARTING, now)))
-            deploy = _deploy_number(chosen.bundles.get(id_, bundle))
+            deploy = deploy_number(chosen.bundles.get(id_, bundle))
             failure = FailedDeclaration(deploy, result.rejected, now, rejected=True)
             found[id_] = replace(history, bad={**history.bad, chosen.runs[id_].digest: failure})
     return found
-
-
-def _deploy_number(bundle: str) -> int:
-    return int(bundle.partition("-")[0] or 0)

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from msgspec import field
+from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.host.apply.placement import Placement, error_reason
 from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.runtimes.slots import declared_name
 
 LEFT = "left"
 
@@ -68,3 +70,26 @@ def try_step(placement: Placement, subject: str, step: Callable[[], None]) -> bo
 
 def container_subject(container: str) -> str:
     return f"container {container}"
+
+
+def with_declared_names(result: ApplyResult) -> ApplyResult:
+    """Return `result` with the module's container names in place of slots."""
+
+    def names(slots: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(map(declared_name, slots)))
+
+    def subject(what: str) -> str:
+        slot = what.removeprefix(container_subject(""))
+        return what if slot == what else container_subject(declared_name(slot))
+
+    return replace(
+        result,
+        stopped=names(result.stopped),
+        started=names(result.started),
+        unstarted=names(result.unstarted),
+        reloaded=names(result.reloaded),
+        why={declared_name(slot): why for slot, why in result.why.items()},
+        drifted=tuple(map(subject, result.drifted)),
+        failed={subject(what): why for what, why in result.failed.items()},
+        reasons={subject(what): reason for what, reason in result.reasons.items()},
+    )

@@ -129,7 +129,7 @@ class Replacement:
             container = filled.containers[declared_name(slot)]
             containers[slot] = container.marks
             containers.pop(other_slot(slot), None)
-            draining[other_slot(slot)] = Drain(container.spec.drain_seconds)
+            draining[other_slot(slot)] = Drain(container.spec.drain_seconds, bundle=self.record.bundle)
         promoted = replace(
             self.record,
             digest=filled.digest,
@@ -148,7 +148,12 @@ class Replacement:
         if not due:
             return
         serving = in_slots(filled, self.record.slots)
-        self._write({path: item for path, item in self._runtime.items(serving).items() if not item.unit})
+        outgoing = in_slots(filled, self._slots_with(due))
+        both = replace(serving, containers={**outgoing.containers, **serving.containers})
+        # Both slots start at boot while the scripts change, so a power cut leaves the named one running.
+        self._write(self._shared_files(both, scripts=False))
+        self._write(self._shared_files(serving, scripts=True))
+        self._write(self._shared_files(serving, scripts=False))
         for slot in due:
             if self._runtime.runs(self._id, other_slot(slot)):  # otherwise, its start switches
                 self._runtime.switch(self._id, other_slot(slot))
@@ -188,6 +193,11 @@ class Replacement:
 
     def _slots_with(self, candidates: Collection[str]) -> dict[str, str]:
         return {**self.record.slots, **{declared_name(each): each for each in candidates}}
+
+    def _shared_files(self, filled: FilledAssignment, *, scripts: bool) -> dict[str, RuntimeFile]:
+        """Return either the switch scripts, or the other files that belong to no single container."""
+        items = self._runtime.items(filled).items()
+        return {path: item for path, item in items if not item.unit and item.applied == scripts}
 
     def _write(self, items: Mapping[str, RuntimeFile]) -> None:
         marks = {path: item.mark for path, item in items.items()}

@@ -13,7 +13,7 @@ from gitmesh.core.model.health import AssignmentHealth, HealthSample, rollback_o
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.host.apply.history import has_failed
-from gitmesh.host.apply.result import LEFT, ApplyResult
+from gitmesh.host.apply.result import LEFT, ApplyResult, with_declared_names
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
@@ -115,7 +115,7 @@ def build_summary(
     present = {id_ for id_, each in outcomes.items() if each.result != LEFT} | chosen.filled.untouched
     present -= chosen.filled.awaiting_data.keys()
     return ApplySummary(
-        outcomes=tuple(outcomes.values()),
+        outcomes=tuple(map(with_declared_names, outcomes.values())),
         failing=tuple(failing),
         starting=starting,
         held=tuple(chosen.held),

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.frozen_text import SECRET_PART
 from gitmesh.core.model.health import rollback_obstacle
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
-from gitmesh.host.node.state import AppliedAssignment, RunHistory
+from gitmesh.host.node.state import APPLIED, AppliedAssignment, RunHistory
 
 EarlierLookup = Callable[[str, str], FilledAssignment | None]
 """A lookup from (bundle name, assignment id) to the assignment, or None if unavailable. It fills in current
@@ -33,6 +33,8 @@ class ChosenVersions(Struct):
     bundles: dict[str, str] = field(default_factory=dict)
     runs: dict[str, FilledAssignment] = field(default_factory=dict)
     no_rollback_reasons: dict[str, str] = field(default_factory=dict)
+    postponed: set[str] = field(default_factory=set)
+    """The ids whose newest version waits until the serving one has its new secrets."""
 
 
 def choose_versions(
@@ -52,6 +54,11 @@ def choose_versions(
         new, was, history = newest.assignments.get(id_), applied[id_], histories.get(id_)
         name = _fallback_bundle(new, was, history, id_ in on_hold)
         if name is None:
+            serving = earlier(was.bundle, id_) if _outlived_a_release(was, history) else None
+            # A new secret also retries the rejected release, but the old password may already be revoked.
+            if serving and new and history and _needs_secret_first(serving, new, was, history):
+                assignments[id_], chosen.bundles[id_] = serving, was.bundle
+                chosen.postponed.add(id_)
             continue
         previous = None if name in ("", bundle) else earlier(name, id_)
         if was_rejected(history, new) and (previous is None or was_rejected(history, previous)):
@@ -82,6 +89,23 @@ def was_rejected(history: RunHistory | None, version: FilledAssignment | None) -
     """Return whether `version` failed before it replaced the running one."""
     failure = history.bad.get(version.digest) if history and version else None
     return failure is not None and failure.rejected
+
+
+def deploy_number(bundle: str) -> int:
+    return int(bundle.partition("-")[0] or 0)
+
+
+def _outlived_a_release(was: AppliedAssignment, history: RunHistory | None) -> bool:
+    """Return whether the applied version still serves because a later one was rejected."""
+    failures = history.bad.values() if history and was.result == APPLIED and not was.stopped else ()
+    return any(each.rejected and each.deploy > deploy_number(was.bundle) for each in failures)
+
+
+def _needs_secret_first(
+    serving: FilledAssignment, new: FilledAssignment, was: AppliedAssignment, history: RunHistory
+) -> bool:
+    is_untried = serving.digest not in (was.digest, new.digest, *history.bad)
+    return is_untried and _has_rotated_secret(serving, was)
 
 
 def _has_rotated_secret(new: FilledAssignment, was: AppliedAssignment) -> bool:

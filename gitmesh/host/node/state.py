@@ -61,6 +61,8 @@ class Drain(Struct, frozen=True):
 
     seconds: int
     since: int | None = None
+    bundle: str = ""
+    """The bundle of the replaced container, which a boot before the switch still starts."""
 
 
 class AppliedAssignment(Struct, frozen=True):
@@ -219,7 +221,9 @@ class StateStore:
 
     def bundles_in_use(self) -> frozenset[str]:
         """Return the names of the bundles that are running or are rollback targets."""
-        runs = {each.bundle for each in self.applied().assignments.values()}
+        applied = self.applied().assignments.values()
+        runs = {each.bundle for each in applied}
+        runs |= {drain.bundle for each in applied for drain in each.draining.values()}
         return frozenset((runs | {each.worked for each in self.run_histories().values()}) - {""})
 
     def answers(self) -> AcceptedAnswers:

@@ -20,12 +20,15 @@ from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.verify import reopen
 
 
-def last_applied(node: LocalNode, secrets_of: str = "") -> dict[str, FilledAssignment]:
+def last_applied(node: LocalNode, secrets_of: str = "", version_of: str = "") -> dict[str, FilledAssignment]:
     """Return each assignment as it was last applied, by id, without contacting a remote.
 
-    Secrets are the newest, or those of the bundle `secrets_of` if it still verifies.
+    Secrets are the newest, or those of the bundle `secrets_of` if it still verifies. With `version_of`, the
+    versions come from that bundle instead.
     """
-    found = _fill_applied(node, node.state.accepted_name(), last_accepted(node).accepted, secrets_of)
+    found = _fill_applied(
+        node, node.state.accepted_name(), last_accepted(node).accepted, secrets_of, version_of
+    )
     held = {id_ for each in load_journals(node.root).values() if not each.is_finished for id_ in each.held}
     for id_, each in node.state.applied().assignments.items():
         name = node_of(id_)
@@ -40,7 +43,7 @@ def last_applied(node: LocalNode, secrets_of: str = "") -> dict[str, FilledAssig
 
 
 def _fill_applied(
-    node: LocalNode, name: str, accepted: Mapping[str, bytes], secrets_of: str = ""
+    node: LocalNode, name: str, accepted: Mapping[str, bytes], secrets_of: str = "", version_of: str = ""
 ) -> dict[str, FilledAssignment]:
     """Fill the applied assignments with values from `accepted`, the documents of the bundle `name`."""
     # A node accepts a new trust root immediately, even if it cannot accept the matching deploy.
@@ -55,8 +58,9 @@ def _fill_applied(
     answers, _ = hold_changed_answers(bundle.declaration.answers, values.answers, node.state.answers())
     bundle = replace(bundle, values=replace(values, answers=answers.answers(values.answers)))
     newest, earlier = fill_allowed(node, bundle), earlier_bundles(node, bundle)
+    sources = {id_: version_of or each.bundle for id_, each in node.state.applied().assignments.items()}
     found = [
-        newest.assignments.get(id_) if each.bundle in ("", name) else earlier.assignment(each.bundle, id_)
-        for id_, each in node.state.applied().assignments.items()
+        newest.assignments.get(id_) if source in ("", name) else earlier.assignment(source, id_)
+        for id_, source in sources.items()
     ]
     return {each.id: each for each in found if each is not None}

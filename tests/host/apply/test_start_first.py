@@ -17,13 +17,15 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.apply.summary import ApplySummary
-from gitmesh.host.fill.holes import fill
+from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.home import HOME
 from gitmesh.host.node.pause import pause_assignment, pause_here
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull import boot, restart
 from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.runtimes.base import text_file
 from gitmesh.trust.documents import ReportedPause
 from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
 from tests.host.fake_node import SECRETS, record_operations
@@ -46,6 +48,12 @@ class SwitchingRuntime(HealthRuntime):
     starts_containers = True
     serving = "web_a"
     busy = False
+    broken_slot = ""
+
+    def health(self, filled: FilledAssignment, container: str) -> Health:
+        if container == self.broken_slot:
+            return Health(HealthState.UNHEALTHY, "HTTP 500", Reason.UNHEALTHY)
+        return super().health(filled, container)
 
     def runs(self, assignment: str, container: str) -> bool:
         return container in self.running.get(assignment, {})
@@ -160,7 +168,7 @@ def test_newer_commit_replaces_the_candidate_but_waits_for_a_drain(node: Switchi
 
 
 def test_failed_rotation_keeps_the_old_container_and_its_password(node: SwitchingNode) -> None:
-    node.make_unhealthy(1)
+    node.runtime.broken_slot = "web_b"
     for now in (100, 160, 300):
         summary = node.settle(2, version(1), now, rotated(DATABASE, "the next password"))
         assert summary.outcomes[0].deferred
@@ -237,11 +245,10 @@ def test_pull_can_be_killed_at_any_step(
 def test_failed_restart_does_not_condemn_the_version(node: SwitchingNode) -> None:
     state = StateStore(node.root)
     state.save_assignment(ID, replace(state.applied().assignments[ID], edited=("web_a",)))
-    node.make_unhealthy(1)
+    node.runtime.broken_slot = "web_b"
     assert node.pull(1, 100) == ["start web_b"]
     assert node.pull(1, 160) == ["stop web_b"]
     assert reasons(node.summary) == [Reason.APPLY_FAILED]
-    node.make_unhealthy()
     assert (node.pull(1, 170), reasons(node.summary)) == ([], [])
 
 
@@ -260,15 +267,102 @@ def test_boot_restores_the_password_of_the_serving_slot(
     monkeypatch.setattr(node.runtime, killed_in, Mock(side_effect=KeyboardInterrupt))
     with pytest.raises(KeyboardInterrupt):
         node.settle(2, version(2), 100, newest)
+    reboot(node, monkeypatch, newest)
+    assert (node.path / SECRETS / ID / slot / "password").read_text() == password
+
+
+def reboot(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, newest: Values) -> None:
+    def last_applied(_: object, secrets_of: str = "", version_of: str = "") -> object:
+        values = VALUES if secrets_of == "1-x" else newest
+        return fill(node.declared[version_of or node.bundle()], values).assignments
+
     shutil.rmtree(node.path / "run")
-
-    def last_applied(_: object, secrets_of: str = "") -> object:
-        return fill(node.declared[node.bundle()], VALUES if secrets_of == "1-x" else newest).assignments
-
     monkeypatch.setattr(boot, "last_applied", last_applied)
     monkeypatch.setattr(boot, "LocalNode", Mock())
-    boot.boot(Mock(root=node.path), 200)
-    assert (node.path / SECRETS / ID / slot / "password").read_text() == password
+    assert not boot.boot(Mock(root=node.path), 200).failed
+
+
+@pytest.mark.parametrize("password", [PASSWORD, "the next one"])
+def test_one_version_serves_after_a_reboot_at_any_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, password: str
+) -> None:
+    def items(_: object, filled: FilledAssignment) -> object:
+        slots = [each for each in filled.containers if each.startswith("web")]
+        script = text_file(slots[-1], "", applied=True)
+        return {"etc/starts-at-boot": text_file(" ".join(slots), ""), "etc/switch": script}
+
+    def cut_power(operation: str, path: str) -> None:
+        if operation == "rename" and next(renames) == step:
+            raise KeyboardInterrupt
+
+    def with_cache(number: int) -> Declaration:
+        containers = version(number).assignments[ID].containers
+        cache = ContainerSpec(containers["web"].image, files=containers["web"].files)
+        worker = replace(cache, files={"/password": replace(cache.files["/password"], mode=f"04{number}0")})
+        return with_assignment(
+            version(number), ID, containers={**containers, "cache": cache, "worker": worker}
+        )
+
+    values = VALUES if password == PASSWORD else rotated(DATABASE, password)
+    monkeypatch.setattr(SwitchingRuntime, "items", items)
+    for step in count():
+        (tmp_path / str(step)).mkdir()
+        node, renames = SwitchingNode(tmp_path / str(step)), count()
+        node.settle(1, with_cache(1), 50)
+        with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+            patch.setattr(fsops, "fault", cut_power)
+            node.settle(2, with_cache(2), 100, values)
+        reboot(node, monkeypatch, values)
+        serving = node.root.read("etc/switch").decode()
+        assert serving in node.root.read("etc/starts-at-boot").decode()
+        restored = node.root.read(f"{SECRETS}/{ID}/{serving}/password").decode()
+        assert restored == {"web_a": PASSWORD, "web_b": password}[serving]
+        if password == PASSWORD:
+            assert node.root.exists(f"{SECRETS}/{ID}/cache/password")
+        node.root.close()
+        if next(renames) <= step:
+            break
+    assert step > 5
+
+
+def test_boot_restores_a_secret_that_only_the_serving_version_uses(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reboot(node, monkeypatch, replace(VALUES, secrets={}))
+    assert (node.path / SECRETS / ID / "web_a/password").read_text() == PASSWORD
+
+
+@pytest.mark.parametrize(("now", "reason"), [(110, Reason.UPDATING), (160, Reason.ROLLED_BACK)])
+def test_serving_container_is_checked_while_a_change_is_deferred(
+    node: SwitchingNode, now: int, reason: Reason
+) -> None:
+    values = rotated(DATABASE, "the next one")
+    node.runtime.broken_slot = "web_b"
+    node.settle(2, version(1), 100, values)
+    assert reasons(node.settle(2, version(1), now, values)) == [reason]
+    node.make_unhealthy(1)
+    node.runtime.broken_slot = "web_a"
+    assert reasons(node.settle(2, version(1), now + 1, values)) == [reason, Reason.UNHEALTHY]
+
+
+def test_results_name_the_declared_container(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.pull(2, 100)
+    (result,) = node.summary.outcomes
+    assert set(result.started) == set(result.stopped) == {"web", "worker"}
+    del node.runtime.running[ID]["web_b"]
+    monkeypatch.setattr(node.runtime, "start", Mock(side_effect=ContainerError("no memory")))
+    node.pull(2, 110)
+    (result,) = node.summary.outcomes
+    assert (result.unstarted, result.failed) == (("web",), {"container web": "no memory"})
+
+
+def test_state_has_no_new_keys_once_start_first_is_removed(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    node.pull(2, 160)
+    node.settle(3, version(3, "stop-first"), 200)
+    stored = "".join(node.root.read(f"{HOME}/{name}.json").decode() for name in ("applied", "health"))
+    assert not [key for key in ("slots", "candidates", "draining", "rejected") if f'"{key}"' in stored]
 
 
 def test_failure_after_the_switch_names_the_declared_container(node: SwitchingNode) -> None:
@@ -285,10 +379,10 @@ def test_rotation_reaches_the_serving_version_after_a_rejection(node: SwitchingN
     node.make_unhealthy(2)
     node.pull(2, 100)
     node.pull(2, 160)
-    for now in (200, 260):
+    for now, reason in ((200, Reason.UPDATING), (210, Reason.UPDATING), (270, Reason.ROLLED_BACK)):
         summary = node.settle(3, version(2), now, rotated(DATABASE, "the next one"))
-    assert (node.bundle(), reasons(summary)) == ("1-x", [Reason.ROLLED_BACK])
-    assert (node.path / SECRETS / ID / node.runtime.serving / "password").read_text() == "the next one"
+        assert (node.bundle(), reasons(summary)) == ("1-x", [reason])
+        assert (node.path / SECRETS / ID / node.runtime.serving / "password").read_text() == "the next one"
 
 
 def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:
