@@ -19,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from gitmesh.host.data.drivers.bucket import MASTER_SCRIPT
 from tests.apps.app import App
 from tests.apps.browser import checked
 from tests.apps.mailpit import PASSWORD, USER
@@ -137,6 +138,11 @@ def test_restore_brings_back_an_attachment(site: Site, gitea: Gitea) -> None:
     assert gitea.download(attachment) == attachment["name"]
     check_providers(site, gitea)
     wait_until(lambda: query(site, f'gitmesh_backup_last_timestamp_seconds{{name="gitea@{SECOND}"}} > 0'))
+
+
+def test_node_can_command_the_bucket_master(site: Site, gitea: Gitea) -> None:
+    volumes = App(site, "seaweedfs").exec("seaweedfs", "sh", "-c", MASTER_SCRIPT, "sh", "volume.list")
+    assert f"gitea-{SECOND}" in volumes
 
 
 def test_wrong_account_password_appears_in_status_and_alerts(site: Site, gitea: Gitea) -> None:

@@ -47,6 +47,8 @@ _RESERVE_BYTES = 256 << 20
 """The free space below which the bundled SeaweedFS module stops accepting writes."""
 _COMPACTION_SECONDS = 360
 """How long SeaweedFS waits for the compaction of one volume file."""
+MASTER_SCRIPT = 'printf "lock\\n%s\\nunlock\\n" "$1" | weed shell -master=127.0.0.1:9333'
+"""Only the master can start a compaction, and it listens only inside the container."""
 CHECKPOINT_BYTES = 256 << 20
 """How much of the previous objects is copied again after an interruption."""
 
@@ -147,10 +149,8 @@ class BucketTarget(Struct, frozen=True):
         self.context.doing(f"freeing the space of deleted objects in {bucket}")
         # Unless the volumes are named, SeaweedFS sleeps for ten seconds between them.
         vacuum = f"volume.vacuum -garbageThreshold=0.05 -volumeId={','.join(volumes)}"
-        # Only the master can start a compaction, and it listens only inside the container.
-        script = 'printf "lock\\n%s\\nunlock\\n" "$1" | weed shell -master=127.0.0.1:9333'
         limit = _COMPACTION_SECONDS * len(volumes)
-        done = run("podman", "exec", self.container, "sh", "-c", script, "sh", vacuum, limit=limit)
+        done = run("podman", "exec", self.container, "sh", "-c", MASTER_SCRIPT, "sh", vacuum, limit=limit)
         if done.returncode:
             raise TransferError(last_line(done.stderr) or "the compaction was interrupted")
 
