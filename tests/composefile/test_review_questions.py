@@ -563,7 +563,7 @@ def test_rerunning_a_job_without_dependents_needs_review(folder, waits, is_asked
         f"services: {{app: {{image: a/b:1, depends_on: {waits}}}, seed: {{image: a/b:1, command: [seed]}}}}"
     )
     done = draft_compose(folder, text)
-    assert "before every start" in ledger_messages(done, Disposition.TAKEN)["seed"]
+    assert done.module["jobs"]["seed"]["at"] == "init"
     assert ("only once" in ledger_messages(done, Disposition.ASKS).get("seed.restart", "")) is is_asked
 
 

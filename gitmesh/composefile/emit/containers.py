@@ -237,7 +237,7 @@ def convert_to_job(builder: ModuleBuilder, service: str) -> None:
     builder.jobs[analysis.names[service]] = {"at": "init"} | {
         key: container[key] for key in _JOB_KEYS if key in container
     }
-    builder.ledger.imported(value.at, service, "a job that runs before every start of the containers")
+    builder.ledger.imported(value.at, service, "a job that runs before the containers start")
     if not is_awaited(analysis, service):
         why = "this job runs at each start, including after a reboot, and no container starts while it fails"
         how = (

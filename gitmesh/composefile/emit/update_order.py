@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from gitmesh.composefile.common.ledger import DraftedAs
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
@@ -9,6 +11,8 @@ from gitmesh.core.definition.start_first import start_first_obstacles
 from gitmesh.core.model.declaration import START_FIRST
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyScope
 from gitmesh.core.model.format_versions import can_read
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.schedule import RELEASE
 from gitmesh.repo.load.module import read_module
 
 
@@ -26,19 +30,33 @@ def put_update_orders(builder: ModuleBuilder) -> None:
         at = deploy.map["update_config"].map["order"].at
         if name in builder.jobs:
             builder.ledger.imported(at, about, "`update_config.order` is not needed for a job")
-        elif why := _why_stop_first(builder, name):
+            continue
+        migrations = {job: builder.jobs[job] | {"at": RELEASE} for job in _migrations_of(builder, value)}
+        if why := _why_stop_first(builder, name, builder.jobs | migrations):
             message = f"`update_config.order`: the old container stops first, because {why}"
             builder.ledger.left_out(at, about, message)
         else:
             builder.containers[name]["update"] = START_FIRST
             builder.ledger.imported(at, about, f"`update: {START_FIRST}`", DraftedAs(keys=(("update",),)))
+            builder.jobs.update(migrations)
+            for job in migrations:
+                question = f"`{job}` runs once per release, so it must not break the version that is serving"
+                builder.ledger.ask(at, about, question)
 
 
-def _why_stop_first(builder: ModuleBuilder, name: str) -> str | None:
-    parts = {"requires": builder.requires, "containers": builder.containers, "jobs": builder.jobs}
+def _migrations_of(builder: ModuleBuilder, service: ComposeValue) -> Iterator[str]:
+    """Yield the jobs that the service waits for, except those that may need to write to its directories."""
+    for dependency in service.under("depends_on"):
+        name = builder.analysis.names.get(dependency, "")
+        if name in builder.jobs and not builder.jobs[name].get("mounts"):
+            yield name
+
+
+def _why_stop_first(builder: ModuleBuilder, name: str, jobs: dict[str, Json]) -> str | None:
+    parts = {"requires": builder.requires, "containers": builder.containers, "jobs": jobs}
     module, _ = read_module("modules/draft/module.yaml", {"module": "draft", **parts}, builder.files)
     if obstacle := next(start_first_obstacles(module, module.containers[name]), None):
-        return obstacle.cause
+        return f"{obstacle.cause}; to use `update: {START_FIRST}`, {obstacle.fix}"
     since = KEY_RELEASES[KeyScope.CONTAINER]["update"]
     if not can_read(builder.analysis.release, since):
         return f"`update` needs `gitmesh: '{since}'` in mesh.yaml"

@@ -30,3 +30,35 @@ def test_start_first(folder, keys, release, is_imported):
     assert ("update" in draft.module["containers"]["web"]) == is_imported
     assert ("web.deploy" in ledger_messages(draft, Disposition.TAKEN)) == is_imported
     assert ("web.deploy" in ledger_messages(draft, Disposition.LEFT)) != is_imported
+
+
+MIGRATED = f"""\
+services:
+  web:
+    image: example/shop:1
+    {HEALTH}
+    deploy: {{update_config: {{order: start-first}}}}
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+  migrate: {{image: 'example/shop:1', command: alembic upgrade head}}
+volumes: {{data: {{}}}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "release", "schedule"),
+    [
+        (MIGRATED, V0_4, "release"),
+        (MIGRATED, V0_3, "init"),
+        (MIGRATED.replace("start-first", "stop-first"), V0_4, "init"),
+        (MIGRATED.replace(HEALTH, "network_mode: host"), V0_4, "init"),
+        (MIGRATED.replace("head", "head, volumes: ['data:/data']"), V0_4, "init"),
+    ],
+    ids=["safe", "old-format", "stop-first", "unsafe-container", "job-writes-files"],
+)
+def test_migration_becomes_a_release_job_only_to_allow_start_first(folder, text, release, schedule):
+    file = folder / "compose.yaml"
+    file.write_text(text)
+    mesh = replace(template_mesh().mesh, gitmesh=release)
+    module = draft_module(load([file]), "app", mesh, images=AnyImageRegistry()).module
+    assert module["jobs"]["migrate"]["at"] == schedule
+    assert ("update" in module["containers"]["web"]) == (schedule == "release")
