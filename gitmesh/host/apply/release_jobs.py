@@ -13,7 +13,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply import start_rounds
@@ -137,6 +137,8 @@ class ReleaseJobs:
             ledger.images = tuple(map(image_key, spec.release_images))
             ledger.is_foreign |= not _images_of(version).issuperset(ledger.images[-1:])
             ledger.is_foreign |= bool(spec.ran_as) or any(each.came for each in spec.directories.values())
+            if not ledger.is_foreign:
+                ledger.images = ledger.images[:-1]  # the current image counts only once it is admitted
         elif ledger.identity != spec.as_:
             ledger.forget_data()
         ledger.identity = spec.as_
@@ -301,7 +303,8 @@ class ReleaseJobs:
             reason, effect = Reason.START_FAILED, "cannot start"
         else:
             reason, effect = Reason.RELEASE_FAILED, "was not updated"
-        message = f"{effect}: its release job {attempt.job} {attempt.error}; to retry: gitmesh pull --retry"
+        retry = f"to retry, run on {node_of(id_)}: gitmesh pull --retry"
+        message = f"{effect}: its release job {attempt.job} {attempt.error}; {retry}"
         lines = self._runner.output(attempt)
         self.conditions[id_] = Condition(id_, reason, message, Severity.FAILED, lines=lines)
 

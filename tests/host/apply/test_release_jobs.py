@@ -268,3 +268,11 @@ def test_loaded_dump_is_migrated(node: ReleaseNode, monkeypatch: pytest.MonkeyPa
     assert CliRunner().invoke(restore, ["app", "-"], catch_exceptions=False).exit_code == 0
     assert hosts == (["athens"] if server == "athens" else ["delphi", "athens"])
     assert node.pull() == ["stop web", "migrate", "start web"]
+
+
+def test_return_to_a_first_image_that_never_migrated_runs_its_job(node: ReleaseNode) -> None:
+    node.result = JobState.FAILED
+    node.pull(with_assignment(release(1), ID, release_images=("sha256:1",)))
+    node.pull(release(2))
+    node.result = JobState.SUCCEEDED
+    assert node.pull(release(1, mode="fixed")) == ["migrate", "start web"]
