@@ -7,14 +7,14 @@ server's node already holds each consumer's login, so the password never leaves 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import candidates_hint, matching_ids, select_id
 from gitmesh.app.nodes import access
-from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec
+from gitmesh.core.model.declaration import ConsumerSpec, ContainerSpec, Declaration, ProvisionSpec
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.rotation import Phase
 from gitmesh.fsops import RootDir
@@ -37,7 +37,7 @@ def exec_in_service(
     """Run `command` (default: a shell) in a service's container. Raises `CommandError`."""
     with access.node_errors("exec"):
         declaration, id_ = access.local_assignment(root, name)
-    chosen = _select_container(id_, list(declaration.assignments[id_].containers), container)
+    chosen = select_container(id_, declaration.assignments[id_].containers, container)
     with access.node_errors("exec"), RootDir(root) as files:
         serving = StateStore(files).slots(id_).get(chosen, chosen)
     with _running(declaration, id_, serving) as unit:
@@ -66,7 +66,7 @@ def exec_in_copy(
                 raise CommandError(f"the data of {id_} is being moved or restored", f"gitmesh status {id_}")
         if filled is None or not has_systemd(root):
             raise CommandError(f"{id_} has never been started on this node", f"gitmesh status {id_}")
-        chosen = _select_container(id_, list(filled.containers), container)
+        chosen = select_container(id_, filled.spec.containers, container)
         user = user or filled.containers[chosen].spec.user
         try:
             with disposable_container(files, applied, filled, chosen) as arguments:
@@ -75,10 +75,15 @@ def exec_in_copy(
             raise CommandError(str(error), f"gitmesh status {id_}") from None
 
 
-def _select_container(id_: str, names: Sequence[str], container: str | None) -> str:
+def select_container(id_: str, specs: Mapping[str, ContainerSpec], container: str | None) -> str:
+    """Return `container`, the module's namesake, or the only one with ports. Raises `UsageError`."""
+    names = list(specs)
     if not names:
         raise UsageError(f"{id_} has no long-running container", f"gitmesh show {id_}")
-    chosen = container or (module_of(id_) if names[1:] else names[0])
+    chosen = container or module_of(id_)
+    servers = [name for name in names if specs[name].publish] or names
+    if not container and chosen not in names and len(servers) == 1:
+        return servers[0]
     if chosen not in names:
         problem = f"no container `{container}`" if container else "several containers"
         raise UsageError(f"{id_} has {problem}\npass --container with one of: {', '.join(names)}")

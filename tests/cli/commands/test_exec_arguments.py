@@ -1,8 +1,11 @@
-"""How `gitmesh exec` separates its own options from those of the command."""
+"""How `gitmesh exec` separates its own options from those of the command, and selects a container."""
 
 import pytest
 
+from gitmesh.app.errors import UsageError
+from gitmesh.app.nodes.exec import select_container
 from gitmesh.cli.commands.exec import exec_
+from gitmesh.core.model.declaration import ContainerSpec, PublishSpec
 
 
 @pytest.mark.parametrize(
@@ -25,3 +28,13 @@ from gitmesh.cli.commands.exec import exec_
 def test_options_after_the_command_belong_to_it(line, command, user):
     parsed = exec_.make_context("exec", line.split(), help_option_names=["-h", "--help"]).params
     assert (parsed["name"], " ".join(parsed["command"]), parsed["user"]) == ("gitea", command, user)
+
+
+def test_default_container_is_the_namesake_or_the_only_one_with_ports():
+    worker = ContainerSpec("docker.io/app:1")
+    web = ContainerSpec(worker.image, publish=(PublishSpec("10.7.0.11", 31000, 80, "tcp", "mesh"),))
+    assert select_container("shop@athens", {"worker": worker}, None) == "worker"
+    assert select_container("shop@athens", {"worker": worker, "web": web}, None) == "web"
+    assert select_container("shop@athens", {"web": web, "shop": worker}, None) == "shop"
+    with pytest.raises(UsageError):
+        select_container("shop@athens", {"web": web, "api": web}, None)
