@@ -212,7 +212,7 @@ def _data_cautions(change: PlannedChange, services: Collection[str]) -> Iterator
         if has_data and deployed and restored and _replaces_migrating_image(deployed, restored):
             yield (
                 f"if the current image has migrated the data of {id_}, the earlier image may damage it; "
-                f"to reset both instead, run: gitmesh restore {id_} --at TIME"
+                f"to reset both instead, which discards newer data, run: gitmesh restore {id_} --at TIME"
             )
 
 

@@ -18,7 +18,9 @@ EVENTS = ("init", RELEASE)
 SHORTHANDS = (
     "minutely", "hourly", "daily", "weekly", "monthly", "quarterly", "semiannually", "yearly", "annually",
 )  # fmt: skip
-SCHEDULE_HINT = "use `init`, `every 5m`, `daily`, or a calendar expression such as `Mon..Fri *-*-* 02:30`"
+SCHEDULE_HINT = (
+    "use `init`, `release`, `every 5m`, `daily`, or a calendar expression such as `Mon..Fri *-*-* 02:30`"
+)
 TIME_LIST_HINT = "list the hours before the colon: `02,14:00` runs at 02:00 and 14:00"
 
 _EVERY = re.compile(r"every [1-9][0-9]{0,8}[smhdw]", re.ASCII)
