@@ -48,6 +48,7 @@ from gitmesh.report.rollouts import RolloutProgress, rollout_progress
 from gitmesh.report.rotations import awaits_resume, rotation_condition, running_rotations
 from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
+from gitmesh.report.serving import Serving, serving_versions
 from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
@@ -299,6 +300,17 @@ def status_reader(
         checkout = replace(checkout, mesh=replace(checkout.mesh, mailbox=mailbox))
     seen = seen_history(checkout.folder, checkout.mesh.branch)
     return lambda: status_of(_fetch_verified(checkout, credentials, mail=True), credentials, seen)
+
+
+def serving_previous(checkout: Checkout) -> set[str]:
+    """Return the services that report serving a version from before the deployed one, if known."""
+    if checkout.fetch_failed:
+        return set()
+    try:
+        versions = serving_versions(collect_status(checkout.folder))
+    except (CommandError, RepoError, VerificationError):
+        return set()  # a rollback must also work without access to the mailbox
+    return {id_ for id_, serving in versions.items() if serving is Serving.PREVIOUS}
 
 
 def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
@@ -18,6 +19,7 @@ from gitmesh.app.workspace.earlier_config import (
 )
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
 from gitmesh.app.workspace.plan import PlannedChange, plan_checkout
+from gitmesh.app.workspace.rename_edits import rename_in_files
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Module
@@ -45,6 +47,8 @@ class Rollback(Struct, frozen=True, kw_only=True):
     """The other services that the edit changes."""
     cautions: Sequence[str]
     """The consequences that the operator must confirm."""
+    is_serving_previous: bool
+    """Whether the node kept or restored a version from before the change that is undone."""
 
 
 class _Version(Struct, frozen=True):
@@ -54,9 +58,10 @@ class _Version(Struct, frozen=True):
     restored: Checkout
 
 
-def plan_rollback(checkout: Checkout, name: str, to: str | None = None) -> Rollback:
+def plan_rollback(checkout: Checkout, name: str, to: str | None, on_previous: Collection[str]) -> Rollback:
     """Plan a service's return to the revision `to` (default: its previous deployed configuration).
 
+    The services `on_previous` already serve a version from before the deployed one.
     Raises CommandError, RepoError, and UnresolvedCommitError if the mesh refuses that configuration.
     """
     _check_not_removed(checkout.require_settings(), name)
@@ -65,7 +70,8 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None = None) -> Rollb
     if to is None:
         version, cautions = _choose_version(checkout, service)
     else:
-        version = _version_at(checkout, service, to)
+        version = _version_at(checkout, service, to, across_moves=True)
+        on_previous = ()  # the commit may be older than the version that is serving
     changes = _changes_between(checkout, version.restored)
     if changes and has_uncommitted(checkout.folder, *changes):
         raise CommandError(
@@ -78,7 +84,7 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None = None) -> Rollb
     if others:
         cautions.append(f"this also changes {', '.join(others)}")
     if changes:
-        cautions += _data_cautions(change, [service.id, *others])
+        cautions += _data_cautions(change, [service.id, *others], on_previous)
         cautions += _lasting_changes(version, service)
     up_to_date = {service.at.file: checkout.files[service.at.file]}
     commit = version.earlier.commit
@@ -91,6 +97,7 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None = None) -> Rollb
         change=change,
         others=others,
         cautions=cautions,
+        is_serving_previous=service.id in on_previous,
     )
 
 
@@ -143,17 +150,32 @@ def _next_version(checkout: Checkout, service: Assignment, commits: Iterator[str
     raise _no_earlier_error(service)
 
 
-def _version_at(checkout: Checkout, service: Assignment, revision: str) -> _Version:
+def _version_at(
+    checkout: Checkout, service: Assignment, revision: str, *, across_moves: bool = False
+) -> _Version:
     earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
     if service.id in earlier.mesh.assignments:
         return _Version(earlier, with_earlier_config(checkout, earlier, service))
     for each in earlier.assignments_of(service.module):
         if each.id not in mesh.assignments and each.node in mesh.nodes:
-            raise RefusedError(
-                f"{service.id} ran on {each.node} before, and a rollback does not move services",
-                f"gitmesh move {service.id} {each.node}",
-            )
+            if not across_moves:
+                raise RefusedError(
+                    f"{service.id} ran on {each.node} before, and a rollback does not move services\n"
+                    f"to run an earlier configuration on {service.node}, pass --to COMMIT",
+                    f"gitmesh move {service.id} {each.node}",
+                )
+            moved = _as_if_moved(earlier, each, checkout, service)
+            if service.id in moved.mesh.assignments:
+                return _Version(moved, with_earlier_config(checkout, moved, service))
     raise _no_earlier_error(service)
+
+
+def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service: Assignment) -> Checkout:
+    """Return `earlier` with the assignment `was` on the service's node, which may have joined later."""
+    node_file = f"nodes/{service.node}.yaml"
+    changes = rename_in_files(earlier, {was.id: service.id})
+    changes[node_file] = current.files.get(node_file)
+    return replace(earlier.with_files(changes), commit=earlier.commit)
 
 
 def _no_earlier_error(service: Assignment) -> RefusedError:
@@ -195,7 +217,9 @@ def _other_services(checkout: Checkout, restored: Checkout, from_deployed: MeshP
     return sorted(each for each in plan.affected - providers - {id_} if module_of(each) != "mesh")
 
 
-def _data_cautions(change: PlannedChange, services: Collection[str]) -> Iterator[str]:
+def _data_cautions(
+    change: PlannedChange, services: Collection[str], on_previous: Collection[str]
+) -> Iterator[str]:
     """Yield the risks to the data of `services`. Raises RefusedError if the plan would move their data."""
     for id_ in services:
         for step in _steps_of(change.plan, id_):
@@ -206,6 +230,8 @@ def _data_cautions(change: PlannedChange, services: Collection[str]) -> Iterator
                 )
             if step.verb in _DATA_RISKS:
                 yield "; ".join((f"the data of {id_} is affected: {step.verb} {step.subject}", *step.why))
+        if id_ in on_previous:
+            continue  # an earlier image already runs on this data
         deployed, restored = (each.mesh.modules.get(module_of(id_)) for each in (change.base, change.head))
         recorded = change.base.record.of(id_)
         has_data = recorded.places or recorded.resources

@@ -40,6 +40,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
 
     Data, secret values, moves and stops are never rolled back. To reset the data too, use `gitmesh restore`.
     """
+    from gitmesh.app.nodes.mesh_status import serving_previous
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.app.workspace.plan import UnresolvedCommitError
     from gitmesh.app.workspace.rollback import plan_rollback
@@ -48,7 +49,8 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
 
     with report_errors_as(form):
         try:
-            planned = plan_rollback(open_to_edit(repo, fetch=True), service, to)
+            checkout = open_to_edit(repo, fetch=True)
+            planned = plan_rollback(checkout, service, to, serving_previous(checkout))
         except UnresolvedCommitError as refused:
             exit_refused(refused.refusals, refused.checkout.files, form, "nothing is rolled back")
         if form == "text":
@@ -70,5 +72,7 @@ def _print_plan(planned: Rollback) -> None:
     change = planned.change
     click.echo(safe(f"{planned.service} returns to its configuration at {planned.description}"))
     click.echo(as_text(change.plan, "", verbose=False))
+    if planned.is_serving_previous:
+        click.echo(f"{planned.service} already serves a previous version, so it may need no restart")
     if change.warnings:
         print_warnings(change.warnings, change.head.files)

@@ -162,6 +162,17 @@ def test_additions_and_moves_are_not_undone(world: World) -> None:
     roll_back(world, "web@sparta --yes", code=3)
 
 
+def test_a_moved_service_takes_an_earlier_configuration_on_its_new_node(world: World) -> None:
+    good = deploy(world, "set gitea env.A=1")
+    replace_text(world.mesh / MODULE, "28.4.0-rootless@sha256:1", "28.4.1-rootless@sha256:2")
+    deploy(world, "set gitea env.A=2")
+    deploy(world, "move gitea delphi")
+    assert roll_back(world, f"gitea --to {good} --yes")["rollback"]["to"] == good
+    assert changed_since(world, "HEAD") == ["assignments/delphi/gitea.yaml", MODULE]
+    assert open_mesh(world.mesh).mesh.assignments["gitea@delphi"].values["env.A"] == "1"
+    deploy(world)
+
+
 @pytest.mark.parametrize(
     ("later", "warnings"),
     [("stop gitea", 0), (f"rotate {DATABASE}", 1), ("set gitea@athens env.KEY --secret", 1)],

@@ -120,3 +120,29 @@ def test_drift_is_reported_for_a_day(world: World) -> None:
     assert file.exists()
     world.pass_time(86_400)
     assert not [each for each in world.pull("athens").stands if each.way is RunState.DRIFTED]
+
+
+def test_rollback_of_a_rejected_image_needs_no_confirmation(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("time.time", lambda: world.now)
+    module = WEB.replace("requires:\n", "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}\n")
+
+    def release(digit: str, text: str) -> str:
+        world.write("modules/web/module.yaml", module % (digit * 64, text))
+        commit = world.commit_push()
+        assert world.deploy().refusals == ()
+        for _ in range(2):
+            world.pull("athens", world.pass_time(150))
+        return commit
+
+    def roll_back(*options: str) -> int:
+        return gitmesh("rollback", "web", *options, "--repo", world.mesh).exit_code
+
+    first = release("a", "good")
+    release("b", "good")
+    assert roll_back() == 2
+    release("c", "bad")
+    assert greeting(world) == "good"
+    assert roll_back("--to", first) == 2
+    assert roll_back() == 0
