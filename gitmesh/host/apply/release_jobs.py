@@ -16,7 +16,6 @@ from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply import start_rounds
 from gitmesh.host.apply.assignment import directories_of
 from gitmesh.host.apply.due_jobs import (
     due_jobs,
@@ -45,6 +44,9 @@ from gitmesh.host.node.state import AppliedAssignment, StateStore
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.release_runner import JobState, ReleaseRunner
 from gitmesh.host.runtimes.slots import in_slots
+
+_WAIT_SECONDS = 3
+"""A pull reports nothing while it waits, so a longer job is left to the follow-up pulls."""
 
 
 class ReleaseJobs:
@@ -138,7 +140,8 @@ class ReleaseJobs:
             ledger.is_foreign |= not _images_of(version).issuperset(ledger.images[-1:])
             ledger.is_foreign |= bool(spec.ran_as) or any(each.came for each in spec.directories.values())
             if not ledger.is_foreign:
-                ledger.images = ledger.images[:-1]  # the current image counts only once it is admitted
+                current = _images_of(version)  # these count only once they are admitted
+                ledger.images = tuple(each for each in ledger.images if each not in current)
         elif ledger.identity != spec.as_:
             ledger.forget_data()
         ledger.identity = spec.as_
@@ -264,7 +267,7 @@ class ReleaseJobs:
         self._runner.remove(attempt)  # a killed pull may have left an earlier result
         save_ledger(self._root, version.id, ledger)
         self._runner.start(version, attempt, isolated(job, self._mounted))
-        self._deadline = self._deadline or time.monotonic() + start_rounds.JOB_WAIT_SECONDS
+        self._deadline = self._deadline or time.monotonic() + _WAIT_SECONDS
 
     def _collect(
         self, ledger: ReleaseLedger, version: FilledAssignment | None, *, must_end: bool = False

@@ -14,7 +14,7 @@ from gitmesh.app.nodes.access import Route
 from gitmesh.cli.commands.restore import restore
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import CheckSpec, ContainerSpec, Declaration, DirectorySpec, JobSpec
-from gitmesh.host.apply import start_rounds
+from gitmesh.host.apply import release_jobs
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
@@ -65,6 +65,10 @@ class ReleaseNode(RollbackNode):
     result = JobState.SUCCEEDED
     outage = ""
     job: FilledContainer | None = None
+    slept = 0.0
+
+    def sleep(self, seconds: float) -> None:
+        self.slept += seconds
 
     def start(self, version: FilledAssignment, attempt: JobAttempt, container: FilledContainer) -> None:
         self.runtime.asked.append(attempt.job)
@@ -87,8 +91,7 @@ class ReleaseNode(RollbackNode):
             self.declared[f"{len(self.declared) + 1}-x"] = declaration
         name = list(self.declared)[-1]
         with pytest.MonkeyPatch.context() as patch:
-            if self.result is JobState.RUNNING:
-                patch.setattr(start_rounds, "JOB_WAIT_SECONDS", 0)
+            patch.setattr(release_jobs, "time", Mock(sleep=self.sleep, monotonic=lambda: self.slept))
             self.summary = converge(
                 self.root,
                 self.runtime,
@@ -276,3 +279,23 @@ def test_return_to_a_first_image_that_never_migrated_runs_its_job(node: ReleaseN
     node.pull(release(2))
     node.result = JobState.SUCCEEDED
     assert node.pull(release(1, mode="fixed")) == ["migrate", "start web"]
+
+
+def test_every_image_of_a_failed_first_release_stays_new(node: ReleaseNode) -> None:
+    def with_tool(number: int) -> Declaration:
+        jobs = release(number).assignments[ID].jobs
+        tool = JobSpec("release", "like", "web", ContainerSpec("docker.io/tool:1@sha256:t"))
+        images = ("sha256:1", "sha256:t")
+        return with_assignment(release(number), ID, jobs={**jobs, "seed": tool}, release_images=images)
+
+    node.result = JobState.FAILED
+    node.pull(with_tool(1))
+    node.pull(with_tool(2))
+    node.result = JobState.SUCCEEDED
+    assert node.pull(with_tool(1)) == ["migrate", "seed", "start web"]
+
+
+def test_running_job_is_reported_promptly(node: ReleaseNode) -> None:
+    node.result = JobState.RUNNING
+    node.pull(release(1))
+    assert node.reason() is Reason.AWAITS_RELEASE and 0 < node.slept <= 5
