@@ -16,7 +16,7 @@ from gitmesh.host.backup.locks import VERIFICATION, held_locks, lock_now, wait_f
 from gitmesh.host.backup.state import RUN, SCRATCH, BackupTask, TaskFailure
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUP_UNITS, BusyError
-from gitmesh.host.node.programs import ContainerError, last_line, run, unit_state
+from gitmesh.host.node.programs import ContainerError, last_line, run, runs_release_job, unit_state
 from gitmesh.host.pull.application_backup import ApplicationBackup, without_pulls
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.mesh_backup import MeshBackup
@@ -113,6 +113,7 @@ class BackupWorker:
     def run_now(self, name: str, *, verify: bool) -> tuple[BackupStatus, TaskFailure | None]:
         """Take a restore point of the set `name`, and return its status and any failure."""
         identity = next(each.identity for each in self.jobs() if each.name == name)
+        self._await_release_job(name)
         with wait_for_lock(self._node.root, identity, lambda: self._progress("waiting for another backup")):
             job = next(each for each in self.jobs() if each.name == name)
             # Only an operator's request recreates a repository that has disappeared.
@@ -121,6 +122,13 @@ class BackupWorker:
             tasks += {BackupTask.PRUNE}.intersection(job.state.failures, job.due_times())
             failure = next(filter(None, (self._run(job, each, manual=True) for each in tasks)), None)
             return job.state.status, failure
+
+    def _await_release_job(self, name: str) -> None:
+        """Wait until the job ends, at the latest at its `within` limit. Raises `ContainerError`."""
+        if runs_release_job(self._node.root.path, name):
+            self._progress(f"{name}: waiting for its release job")
+            while runs_release_job(self._node.root.path, name):
+                time.sleep(1)
 
     def jobs(self) -> list[BackupJob]:
         with without_pulls(self._node):

@@ -284,3 +284,11 @@ def test_many_expired_points_go_before_the_next_verification(
     )
     assert third.verified == first.verified and len(second.points) == 2
     assert set(second.points) & set(third.points) == set(first.points)
+
+
+def test_run_waits_for_a_release_job(notes: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    notes.pull("athens")
+    running = iter([True, True])
+    for module in ("backup_worker", "application_backup"):
+        monkeypatch.setattr(f"gitmesh.host.pull.{module}.runs_release_job", lambda *_: next(running, False))
+    assert "point" in run_on(notes, "athens")
