@@ -168,8 +168,7 @@ class ApplicationBackup(BackupJob):
         if manual:
             reason, self.state.next_pause = "manual", 0
         with without_pulls(self._node):
-            if runs_release_job(self.root.path, self.name):  # its locks would block the dump
-                raise BusyError("its release job is running")
+            self._check_no_release_job()
             request = self._request(now, "upgrade" if upgrade else reason)
         for spec, _ in request.databases.values() if self.in_containers else ():
             if spec.image:
@@ -183,6 +182,10 @@ class ApplicationBackup(BackupJob):
             permit_upgrade(self.state, upgrade.decode())
             save_state(self.root, self.identity, self.state)  # or a pull could repeat the request
             self.root.remove(upgrade_request(self.identity))
+
+    def _check_no_release_job(self) -> None:
+        if runs_release_job(self.root.path, self.name):  # its locks would block the dump
+            raise BusyError("its release job is running")
 
     def _request(self, now: int, reason: str) -> PointRequest:
         """Describe the applied version, which differs from the declared one while an upgrade waits."""
@@ -256,6 +259,7 @@ class ApplicationBackup(BackupJob):
             applied = self._node.state.applied().assignments.get(self.name)
             if applied is None or applied.digest != digest:
                 raise BusyError("a deployment changed it during the backup")
+            self._check_no_release_job()
             prefix, limit = (
                 f"{self.bundle.declaration.name}.{module_of(self.name)}.",
                 seconds(self.spec.settings.max_pause),

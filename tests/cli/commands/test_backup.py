@@ -292,3 +292,13 @@ def test_run_waits_for_a_release_job(notes: World, monkeypatch: pytest.MonkeyPat
     for module in ("backup_worker", "application_backup"):
         monkeypatch.setattr(f"gitmesh.host.pull.{module}.runs_release_job", lambda *_: next(running, False))
     assert "point" in run_on(notes, "athens")
+
+
+def test_backup_does_not_pause_behind_a_release_job(notes: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    running = iter([False])  # the job starts while the files are uploaded
+    monkeypatch.setattr(
+        "gitmesh.host.pull.application_backup.runs_release_job", lambda *_: next(running, True)
+    )
+    assert not notes.pull("athens").backups.report.sets[APP].points
+    monkeypatch.setattr("gitmesh.host.pull.application_backup.runs_release_job", lambda *_: False)
+    assert notes.pull("athens", notes.now + 120).backups.report.sets[APP].points
