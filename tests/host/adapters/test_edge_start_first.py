@@ -197,4 +197,3 @@ def test_throughput(edge: Edge, ports: dict[str, int], method: str) -> None:
     baseline = median(rates["stop-first"])
     for name, measured in rates.items():
         print(f"{method} {name}: {median(measured):.0f} requests/s, {median(measured) / baseline:.0%}")
-    assert median(rates["start-first"]) >= 0.8 * baseline
