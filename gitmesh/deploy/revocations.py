@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.mesh import REVOKED_STATES, Json
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import commits
@@ -37,7 +37,7 @@ def is_new_vault_revoked(state: RemoteState) -> bool:
     if named == 1:
         return False  # the mesh is being recreated on an existing machine
     versions = list(_node_file_versions(state, head.approval.source.commit, named, vault.node))
-    revoked = [each for each in versions if each.get("state") == "revoked"]
+    revoked = [each for each in versions if each.get("state") in REVOKED_STATES]
     moves = vault.node != head.trusted.root.roles.vault.node
     return any("enrol" not in each or (moves and versions[-1] not in revoked) for each in revoked)
 

@@ -17,6 +17,7 @@ from gitmesh.report.status import (
     FAILED,
     HELD,
     PAUSED,
+    RETIRED,
     REVOKED,
     ROLLED_BACK,
     STALE,
@@ -41,7 +42,7 @@ TONES: Mapping[str, str] = {
     **dict.fromkeys((FAILED, DOWN, ROLLED_BACK, REVOKED), "bad"),
     **dict.fromkeys((OVERDUE, STALE, DEGRADED), "warn"),
     **dict.fromkeys(_IN_PROGRESS, "busy"),
-    **dict.fromkeys((PAUSED, STOPPED), "idle"),
+    **dict.fromkeys((PAUSED, STOPPED, RETIRED), "idle"),
 }
 """The tone of each state, which selects its colour in a terminal and in a browser."""
 
@@ -80,7 +81,7 @@ def _service_state(reported: str, problem: str) -> str:
 
 def _node_state(node: NodeStatus, problem: str, services: set[str], deploy: int) -> str:
     if not node.approved:
-        return REVOKED if node.note == REVOKED else NOT_DEPLOYED
+        return node.note if node.note in (REVOKED, RETIRED) else NOT_DEPLOYED
     if problem:
         return problem
     if not node.has_accepted(deploy):

@@ -49,6 +49,8 @@ STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STOPPED
 """
 
 
+RETIRED = "retired"
+"""The `note` of a node that was revoked as planned, and has no assignments."""
 REVOKED = "revoked"
 """The `note` of a revoked node, whose assignments count as not running."""
 
@@ -240,7 +242,7 @@ class MeshStatus(Struct, frozen=True):
             and not node.alarm
             and set(node.assignments.values()) <= {APPLIED}
             for node in self.nodes
-            if node.note != REVOKED or node.assignments
+            if node.note not in (REVOKED, RETIRED) or node.assignments
         )
 
 

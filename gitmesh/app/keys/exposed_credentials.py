@@ -61,7 +61,7 @@ def _received_by_revoked_nodes(
     """Yield node, secret and the last generation received, for the secrets that the vault can rotate."""
     for name, node in sorted(resolution.mesh.nodes.items()):
         # `node replace` also revokes, but deliberately keeps the secrets for the machine that enrols next.
-        if node.state != "revoked" or node.enrol is not None:
+        if node.state != "revoked" or node.retired or node.enrol is not None:
             continue
         received = history.of_node(name).received
         for secret in resolution.secrets.values():

@@ -59,7 +59,7 @@ class ExposureCheck(Struct, frozen=True):
         """Yield warnings about handed secrets whose current value a revoked node knows."""
         mesh = self.resolution.mesh
         for name, node in mesh.nodes.items():
-            if node.state == "revoked" and mesh.handed:
+            if node.state == "revoked" and not node.retired and mesh.handed:
                 history = self.history.of_node(name)
                 exposure = classify_exposure(self.resolution, history)
                 yield from self._handed_secret_warnings(f"{name} is revoked", history, exposure)

@@ -52,7 +52,8 @@ class NodeFile(Struct, frozen=True):
         entries: dict[str, Json] = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
         more = {"git": keys.git, "wireguard": keys.wireguard, "forge": keys.forge}
         entries |= {name: key for name, key in more.items() if key is not None}
-        return self.put({"keys": entries}).drop("enrol", *(["state"] if node.state == "revoked" else []))
+        outdated = ("state", "successor") if node.state == "revoked" else ()
+        return self.put({"keys": entries}).drop("enrol", *outdated)
 
     def check(self, checkout: Checkout) -> Checkout:
         """Return `checkout` with this file applied. Raise RefusedError if the file is invalid."""

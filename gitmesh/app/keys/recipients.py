@@ -7,6 +7,7 @@ from gitmesh.app.keys.next_root import RootChain, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import versions_since
 from gitmesh.app.workspace.trust_roots import check_root_is_newest, newest_verified_root
+from gitmesh.core.model.mesh import REVOKED_STATES
 from gitmesh.deploy.blockers import SET_VAULT_COMMAND
 from gitmesh.repo.yaml import document
 from gitmesh.trust.people import personal_keys
@@ -78,7 +79,7 @@ def _is_vault_revoked(checkout: Checkout, chain: RootChain, renamed: str) -> boo
     # A trust root written while the node had a token lists the replacement machine's keys.
     while versions and versions[0].get("state") == "revoked" and "enrol" in versions[0]:
         del versions[0]
-    revoked = [each.get("keys") for each in versions if each.get("state") == "revoked"]
+    revoked = [each.get("keys") for each in versions if each.get("state") in REVOKED_STATES]
     if node.state == "revoked":
         return bool(revoked)
     return any(isinstance(each, dict) and each.get("sign") != node.keys.sign for each in revoked)

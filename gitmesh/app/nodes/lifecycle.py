@@ -170,7 +170,8 @@ def revoke_node(checkout: Checkout, name: str) -> MeshEdit:
         return MeshEdit(checkout, request_rotations(checkout, exposure), notes=list(manual_steps(exposure)))
     node, file = _node_and_file(checkout, name)
     exposure = received_by_node(checkout, name)
-    if node.state != "revoked":  # a token issued after the revocation belongs to the replacement machine
+    # A token issued after the revocation belongs to the replacement machine.
+    if node.state != "revoked" or node.retired:
         file = file.put({"state": "revoked"}).drop("enrol")
     root, notes = cancel_vault_move(checkout, name)
     changes = {file.path: file.blob, **request_rotations(checkout, exposure), **root}

@@ -56,7 +56,8 @@ def _describe_missing_signatures(agenda: Agenda) -> str:
 def undeployed_revocations(main: RemoteState, revoked: Sequence[str]) -> list[str]:
     """Return a warning for each node that main revokes but the deployment has not `revoked` yet."""
     return [
-        f"{name} is revoked on main, but its keys and passwords work until the revocation is deployed"
+        f"{name} is {'retired' if node.retired else 'revoked'} on main, but its keys and passwords work "
+        "until the revocation is deployed"
         for name, node in main.mesh.nodes.items()
         if node.state == "revoked" and name not in revoked and unverified_slice(main.seen.files, name)
     ]

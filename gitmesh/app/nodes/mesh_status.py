@@ -49,7 +49,7 @@ from gitmesh.report.rotations import awaits_resume, rotation_condition, running_
 from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
 from gitmesh.report.serving import Serving, serving_versions
-from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
+from gitmesh.report.status import FAILED, RETIRED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
 from gitmesh.trust.applied import is_applied
@@ -329,7 +329,7 @@ def status_of(
         published.outlines(),
     )
     nodes = _node_statuses(published, declared)
-    revoked = [each.node for each in nodes if each.note == REVOKED]
+    revoked = [each.node for each in nodes if each.note in (REVOKED, RETIRED)]
     warnings, main_conditions, redundant = check_unpublished(
         published.checkout, credentials, head, tip=published.main, revoked=revoked, now=now
     )
@@ -518,6 +518,8 @@ def _node_status(
         return NodeStatus(name, note=note, notes=[note], approved=False)
     assignments = sorted(declaration.assignments) if declaration else []
     if slice_.state is NodeState.REVOKED:
+        if known is not None and known.retired and not assignments:
+            return NodeStatus(name, note=RETIRED, notes=[RETIRED], approved=False)
         return _revoked_status(name, assignments, known is not None and known.enrol is not None)
     baseline = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
     blob = published.mail.get(f"report/{name}", {}).get("report.json")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from urllib.parse import urlsplit
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
@@ -12,6 +13,7 @@ from gitmesh.app.nodes.access import Route, route_in, ssh_settings
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.nodes.ssh import HostDownError, LoginRejectedError, SshError
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.host.node.home import ETC, HOME
 from gitmesh.host.node.installation import NODE_FILE
 
 _ROOT_LOGIN = re.compile(r"^(ssh://)?root@")
@@ -59,3 +61,14 @@ def is_gone(checkout: Checkout, name: str, new_host: str) -> bool:
     except CommandError:
         return True
     raise RefusedError(f"{name} is still running at {route.host}\nshut that machine down permanently first")
+
+
+def reconnect_script(origin: str) -> str:
+    """Return the commands that point a node at a new git host, which may have the old one's name."""
+    url = urlsplit(origin)
+    known_as = str(url.hostname) if url.port in (None, 22) else f"[{url.hostname}]:{url.port}"
+    expression = rf"s,^(origin|mailbox):.*,\1: '{origin}',"
+    return (
+        f"ssh-keygen -f /{ETC}/known_hosts -R {shlex.quote(known_as)} || true\n"
+        f'flock /{HOME} sed -Ei "{expression}" /{NODE_FILE}'
+    )

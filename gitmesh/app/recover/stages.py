@@ -22,7 +22,7 @@ from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.nodes.remote_genesis import generate_remote_keys
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
-from gitmesh.app.recover.old_nodes import find_node
+from gitmesh.app.recover.old_nodes import find_node, reconnect_script
 from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan
 from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder, host_git, take_seat
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -36,8 +36,6 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wireguard import endpoint_at, port_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.enrolment import SERVICE
-from gitmesh.host.node.home import ETC, HOME
-from gitmesh.host.node.installation import NODE_FILE
 from gitmesh.trust.documents import Root
 from gitmesh.vault.handed_secrets import open_handed, seal_handed
 from gitmesh.vault.sops import SopsReadError
@@ -214,14 +212,9 @@ class MeshRecovery(Struct, frozen=True):
             self._reconnect(node)
 
     def _reconnect(self, node: str) -> None:
-        """Point a surviving node at the new git host, which may have the old one's name."""
+        """Point a surviving node at the new git host."""
         checkout, plan = self._open(), self.plan
-        known_as = plan.public if plan.port == "22" else f"[{plan.public}]:{plan.port}"
-        expression = rf"s,^(origin|mailbox):.*,\1: '{checkout.mesh.origin}',"
-        script = (
-            f"ssh-keygen -f /{ETC}/known_hosts -R {shlex.quote(known_as)} || true\n"
-            f'flock /{HOME} sed -Ei "{expression}" /{NODE_FILE}'
-        )
+        script = reconnect_script(checkout.mesh.origin)
         try:
             route = find_node(checkout, node, plan.host)
             self._run(ShellStep(route, script, purpose=f"Reconnect {node}."))

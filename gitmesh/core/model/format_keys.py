@@ -40,7 +40,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "rollout.then": V0_3,
         "behind-proxy": V0_4,
     },
-    KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4},
+    KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4, "state": V0_4, "successor": V0_4},
     KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3, "stopped": V0_4},
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},
     KeyScope.ROUTE: {
@@ -80,6 +80,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
 }
 
 NEW_USES: Mapping[tuple[KeyScope, str], str] = {
+    (KeyScope.NODE, "state"): "if it is `retired`",
     (KeyScope.ASSIGNMENT, "from"): "if the service waits for the data",
     (KeyScope.ASSIGNMENT, "fresh"): "for a secret",
     (KeyScope.REQUIREMENT, "owner"): "if a directory omits it",

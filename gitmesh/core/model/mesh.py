@@ -389,6 +389,10 @@ class Pause(Struct, frozen=True):
     ends: int = 0
 
 
+REVOKED_STATES = ("revoked", "retired")
+"""The values of `state` in a node's file that end its access. Both load as the state `revoked`."""
+
+
 class Node(Struct, frozen=True):
     """A machine in the mesh.
 
@@ -419,6 +423,10 @@ class Node(Struct, frozen=True):
     """The `HOST:PORT` to which WireGuard peers connect."""
     ipv6: bool | None = None
     """Whether public ports are also published on IPv6. None, the default, means no."""
+    retired: bool = False
+    """Whether the revocation was planned, so that the node's secrets do not count as exposed."""
+    successor: str | None = None
+    """The node that takes over during `gitmesh node remove`."""
 
     @property
     def is_member(self) -> bool:

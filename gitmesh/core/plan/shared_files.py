@@ -183,7 +183,7 @@ def _revocations(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         if name in old.nodes and (node.state == "revoked") != (old.nodes[name].state == "revoked"):
             own = (each.id for _, each in _all_assignments(old, new) if each.node == name)
             yield _build_change(
-                f"{node.at.file} state: {node.state}",
+                f"{node.at.file} state: {'retired' if node.retired else node.state}",
                 (AffectedAssignment(each, "is on this node") for each in own),
             )
 

@@ -25,10 +25,11 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
     if unread or not mesh.id:
         return
     removed = _removed_by_node(mesh, record)
+    retired = {name for name, node in mesh.nodes.items() if node.retired}  # their spreads end on purpose
     dropped = {
         name: [each for each in ids if each not in refused]
         for name, ids in removed.items()
-        if name not in mesh.allow_drop
+        if name not in mesh.allow_drop and name not in retired
     }
     massive = _mass_removals(record, removed, dropped)
     if massive:

@@ -34,6 +34,12 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if node := next((each for each in mesh.nodes.values() if each.ipv6), None):
         at = node.at.child("ipv6")
         yield from gate.check(KeyScope.NODE, "ipv6", f"node {node.name}", "the node uses IPv6", at)
+    if node := next((each for each in mesh.nodes.values() if each.retired), None):
+        at = node.at.child("state")
+        yield from gate.check(KeyScope.NODE, "state", f"node {node.name}", "the node is retired", at)
+    if node := next((each for each in mesh.nodes.values() if each.successor), None):
+        at = node.at.child("successor")
+        yield from gate.check(KeyScope.NODE, "successor", f"node {node.name}", "the node has a successor", at)
     for assignment in draft.demand.assignments:
         for name in assignment.awaited:
             use, at = f"`{name}` waits for its data", assignment.at.child("from", name)

@@ -45,6 +45,8 @@ class Spread(Struct, frozen=True):
 
     def covers(self, node: Node) -> bool:
         """Return whether the spread assigns its module to `node`."""
+        if node.retired:
+            return False
         if node.name in self.value.get("except", ()):
             return False
         return self.value.get("every", False) or self.value.get("label") in node.labels

@@ -9,13 +9,16 @@ from ipaddress import ip_address
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import address_fix
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
-from gitmesh.core.model.mesh import Json, Keys, Node, Pause
+from gitmesh.core.model.mesh import REVOKED_STATES, Json, Keys, Node, Pause
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.wireguard import PREFIX, is_endpoint, network_of
 
 
 def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
     ports, keys, state = settings.get("ports", {}), settings.get("keys"), settings.get("state", "active")
+    is_retired = state == "retired"
+    if state in REVOKED_STATES:
+        state = "revoked"
     return Node(
         name=name,
         at=At(file),
@@ -35,6 +38,8 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
         wireguard="wireguard" in settings,
         endpoint=settings.get("wireguard", {}).get("endpoint"),
         ipv6=settings.get("ipv6"),
+        retired=is_retired,
+        successor=settings.get("successor"),
     )
 
 

@@ -1,0 +1,58 @@
+"""Retire a node as planned: it loses its access, but nothing is treated as compromised (G14)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from gitmesh.app.errors import RefusedError
+from gitmesh.app.keys.forced_rotations import Exposure, received_by_node, request_rotations
+from gitmesh.app.keys.node_token import NodeFile
+from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import MeshEdit
+
+
+def retire_node(checkout: Checkout, name: str) -> MeshEdit:
+    """Return the edit that retires an empty node and rotates its secrets. The notes list the other secrets.
+
+    Raises RefusedError if the node is revoked or still needed.
+    """
+    node = require_node(checkout.mesh, name)
+    if node.state == "revoked" and not node.retired:
+        raise RefusedError(f"`{name}` is revoked, and retiring it would hide its exposed secrets")
+    file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).put({"state": "retired"}).drop("enrol")
+    after = checkout.with_files({file.path: file.blob})
+    if remaining := sorted(each.id for each in after.mesh.assignments.values() if each.node == name):
+        raise RefusedError(
+            f"`{name}` still runs {', '.join(remaining)}", f"gitmesh node remove {name} --to NODE"
+        )
+    if refusals := after.resolve()[1]:
+        first = refusals[0]
+        problem = f"`{name}` cannot be retired: {first.subject}: {first.message}"
+        raise RefusedError("\n".join([problem, *(each.text for each in first.answers)]))
+
+    # Without a cut-off, each old login works until its service has the new one.
+    exposure = replace(received_by_node(after, name), cut_off=set())
+    changes = {file.path: file.blob, **request_rotations(after, exposure)}
+    return MeshEdit(checkout, changes, notes=list(_describe_secrets(name, exposure)))
+
+
+def _describe_secrets(name: str, exposure: Exposure) -> Iterator[str]:
+    if exposure.rotatable:
+        yield f"requested rotation of: {', '.join(exposure.rotatable)}"
+    kept = [*exposure.handed, *exposure.unused, *exposure.issued, *exposure.read_once, *exposure.orphaned]
+    if kept:
+        yield f"{name} also received these secrets, which do not rotate automatically: {', '.join(kept)}"
+    if exposure.history_gap:
+        yield f"{name} may have received more secrets: {exposure.history_gap}"
+    yield f"wipe the disk of {name} before you give up the machine, because it still has data and secrets"
+    yield f"if someone else may get the disk first: gitmesh node revoke {name}"
+
+
+def shut_down_step(route: Route) -> ShellStep:
+    """Return the step after which a machine starts nothing at boot. It also leaves the WireGuard network."""
+    return ShellStep(route, "gitmesh leave --yes", purpose="Uninstall the retired node, keeping its data.")
