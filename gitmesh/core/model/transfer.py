@@ -71,6 +71,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
     - `holds`: other assignments that keep their version meanwhile, such as a moving provider's consumers.
     - `cancelled`: a later commit withdrew the request. It still completes if it was already committed.
     - `undoes`: the cancelled transfer that this one reverses, if that one turns out to have completed.
+    - `group`: the other transfers between the same two nodes that cut over with this one (format 0.4.0).
     """
 
     id: str
@@ -82,6 +83,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
     holds: tuple[str, ...] = ()
     cancelled: bool = False
     undoes: str = ""
+    group: tuple[str, ...] = ()
 
     @property
     def leader(self) -> str:

@@ -7,7 +7,7 @@ can only be cancelled or reverted.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from hashlib import sha256
 
 from msgspec import Struct
@@ -21,7 +21,7 @@ from gitmesh.core.data.record_format import orphan_at, read_datasets, write_data
 from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.database_images import POSTGRESQL
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_versions import compare_versions, repository
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
@@ -64,7 +64,22 @@ def decide_transfers(mesh: Mesh, stored: Record, before: Record, after: Record) 
             planner.start_restore(assignment, old_id, request)
         elif old_id and (entry.moving or entry.data_at or id_ in changes):
             planner.start_move(assignment, old_id, stored.of(old_id), changes.get(id_, ()))
+    if can_read(after.formats or FIRST_RELEASE, V0_4):
+        for writers in _dependent_moves(after, old_ids):
+            planner.group_moves(writers, stored)
     return planner.finish()
+
+
+def _dependent_moves(after: Record, old_ids: Mapping[str, str]) -> Iterator[dict[str, str]]:
+    """Yield the old IDs, by new ID, of the services that go from one node to another with a provider."""
+    by_nodes: dict[tuple[str, str], dict[str, str]] = {}
+    for id_, entry in sorted(after.assignments.items()):
+        old_id = old_ids.get(entry.as_, id_)
+        if node_of(old_id) != node_of(id_):
+            by_nodes.setdefault((node_of(old_id), node_of(id_)), {})[id_] = old_id
+    for writers in by_nodes.values():
+        if any(provider in writers for id_ in writers for provider in after.of(id_).providers.values()):
+            yield writers
 
 
 class _TransferPlanner:
@@ -99,6 +114,24 @@ class _TransferPlanner:
             transfer.spec
         ):
             self._start(transfer)
+
+    def group_moves(self, writers: Mapping[str, str], stored: Record) -> None:
+        """Make the moves cut over together, or a consumer would be down while its provider is copied."""
+        if not self._new_moves(writers):
+            return
+        busy = {each.spec.assignment for each in self.transfers.values()}
+        for id_, writer in writers.items():
+            entry = self.entries[id_]
+            if id_ not in busy and not (entry.moving or entry.data_at or self.mesh.assignments[id_].stopped):
+                self.start_move(self.mesh.assignments[id_], writer, stored.of(writer), ())  # without parts
+        members = self._new_moves(writers)
+        for id_ in members:
+            transfer, others = self.transfers[id_], tuple(sorted(members - {id_}))
+            self.transfers[id_] = replace(transfer, spec=replace(transfer.spec, group=others))
+
+    def _new_moves(self, assignments: Collection[str]) -> set[str]:
+        started = (each.spec for id_, each in self.transfers.items() if id_ not in self.before.transfers)
+        return {each.id for each in started if each.is_move and each.assignment in assignments}
 
     def start_restore(self, assignment: Assignment, writer: str, request: RestoreRequest) -> None:
         """Consume `request` once all nodes that it needs are enrolled. The restore replaces any move."""
@@ -214,6 +247,7 @@ class _TransferPlanner:
             parts=parts,
             cancelled=False,
             undoes=spec.id,
+            group=(),
         )
         return RecordedTransfer(reverse, transfer.targets, transfer.origins)
 

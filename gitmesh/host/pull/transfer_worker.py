@@ -29,6 +29,7 @@ from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.backup import relay
 from gitmesh.host.backup.restore_space import check_restore
+from gitmesh.host.data import joint_cutover
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.base import (
     DownloadError,
@@ -174,6 +175,10 @@ class _TransferWorker:
                 self._read_peers()
                 with data_lock(self._root.path, self._executor.transfer.as_):
                     delay = self._run_steps()
+            except joint_cutover.GroupNotReadyError as why:
+                self._note(str(why))
+                self._executor.record(error="")
+                delay = _CUT_OVER_POLL_SECONDS if self._own.phase is Phase.STAGED else _POLL_SECONDS
             except (BusyError, NotYetError) as why:
                 self._note(str(why))
                 delay = _POLL_SECONDS
@@ -224,6 +229,8 @@ class _TransferWorker:
     def _enter(self, step: Enter) -> None:
         executor, phase = self._executor, step.phase
         self._check_obstacle(phase)
+        if executor.transfer.group:
+            joint_cutover.await_group(self._root, executor.node, executor.journal, phase, self._clock())
         copies = phase in (Phase.READY, Phase.STAGED) and executor.incoming
         if (
             phase is Phase.OFFERED
@@ -299,6 +306,10 @@ class _TransferWorker:
         is_retried = self._root.exists(f"{VOLATILE}/{self._id}/retry-{own.attempt}")
         if is_retried and own.phase is Phase.ABORTED and name == transfer.leader:
             return Enter(Phase.PREPARING)
+        if transfer.group:
+            return joint_cutover.next_step(
+                self._root, name, self._executor.journal, self._peers, self._clock()
+            )
         return handover.next_step(transfer, name, own, self._peers, self._clock())
 
     def _check_obstacle(self, phase: Phase) -> None:
@@ -388,8 +399,10 @@ class _TransferWorker:
                 ("changes", executor.changes_folder(part)),
             ):
                 shares[f"{kind}.{part.name}"] = rsync.Share(folder, reader, self._address(reader))
-        ports = rsync.PORTS if has_systemd(self._root.path) else (0,)
-        port = rsync.start_daemon(executor.daemon_home, self._address(name), ports, shares, passwords)
+        fixed = rsync.GROUP_PORTS if executor.transfer.group else rsync.PORTS
+        ports = fixed if has_systemd(self._root.path) else (0,)
+        with exclusive_lock(self._root.path / TRANSFERS):  # other workers would choose the same port
+            port = rsync.start_daemon(executor.daemon_home, self._address(name), ports, shares, passwords)
         seal = partial(seal_issued, mesh=self._bundle.declaration.mesh, node=name, epoch=0, secret=self._id)
         sealed = {to: seal(each, vault=raw_sealing_key(nodes[to].seal)) for to, each in passwords.items()}
         executor.record(offer=Offer(port, sealed, {part: size for part, (_, size) in exports.items()}))

@@ -23,6 +23,8 @@ from gitmesh.trust.secret import Secret
 
 PORTS = range(874, 884)
 """The daemon's ports. They are privileged, so that no user of the source node can pose as the daemon."""
+GROUP_PORTS = range(PORTS[0], 974)
+"""All transfers of a group serve at once, so they cannot wait for one of `PORTS` to become free."""
 NOT_DATA = ("lost+found", ".gitmesh.staging-*", ".gitmesh.replaced-*")
 """Patterns for the entries at the top of a directory that stay on their disk."""
 _OPTIONS = (

@@ -160,21 +160,35 @@ def _find_obstacle(node: LocalNode, admitted: AdmitResult, journal: TransferJour
         )
     if id_ not in journal.held:
         return TransferObstacle()
-    if (filled := admitted.declaration.assignments.get(id_)) is None:
+    if (filled := admitted.declaration.assignments.get(id_)) is not None:
+        images = {each.spec.image for each in filled.containers.values()}
+    elif _awaits_only_its_group(admitted, journal.transfer):
+        images = {each.image for each in bundle.declaration.assignments[id_].containers.values()}
+    else:
         return TransferObstacle("waiting for its secrets and providers")
     runtime = create_runtime(node.root, bundle.declaration, bundle.values, node.installed.runtime)
     deadline = time.monotonic() + IMAGE_WAIT_SECONDS
     try:
-        for image in {each.spec.image for each in filled.containers.values() if runtime.starts_containers}:
+        for image in images if runtime.starts_containers else ():
             fetch_image(
                 node.root, bundle.declaration, bundle.values, image=image, now=node.now, deadline=deadline
             )
-        runtime.fetch_for_jobs(filled)
+        if filled is not None:
+            runtime.fetch_for_jobs(filled)
     except ContainerError as error:
         return TransferObstacle(str(error), is_error=error.reason is not Reason.AWAITS_IMAGE)
     if _needs_restore_point(node, bundle.declaration, journal):
         return TransferObstacle("waiting for a restore point")
     return TransferObstacle()
+
+
+def _awaits_only_its_group(admitted: AdmitResult, transfer: Transfer) -> bool:
+    """Return whether the application lacks only values from providers that start in the same cut-over."""
+    transfers, filled = admitted.bundle.declaration.transfers, admitted.declaration
+    arriving = {transfers[id_].assignment for id_ in transfer.group if id_ in transfers}
+    awaited = {each.on for each in filled.waiting if each.assignment == transfer.assignment}
+    is_withheld = any(each.assignment == transfer.assignment for each in filled.withheld)
+    return bool(awaited) and awaited <= arriving and not is_withheld
 
 
 def _needs_restore_point(node: LocalNode, declaration: Declaration, journal: TransferJournal) -> bool:

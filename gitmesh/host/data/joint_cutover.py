@@ -1,0 +1,75 @@
+"""Keep a group of transfers in step, so that services and their providers change nodes together.
+
+All members have the same two nodes, so each node decides from its own files. The old node stops nothing until
+every bulk copy is complete, and the new node commits nothing until every final copy is. These rules only
+delay or abort steps of `core.data.handover`, whose guarantees still hold.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.core.data import handover
+from gitmesh.core.data.handover import FINAL, OUTCOMES, AwaitPeers, Enter, has_reached
+from gitmesh.core.model.transfer import TransferPhase as Phase
+from gitmesh.core.model.transfer import TransferProgress
+from gitmesh.fsops import RootDir
+from gitmesh.host.data.drivers.base import NotYetError
+from gitmesh.host.data.journal import VOLATILE, TransferJournal, load_journals, load_state, save_state
+from gitmesh.host.node.data_lock import is_fenced
+
+_DUE_SECONDS = 90
+"""How long a member counts as able to take its step. Without systemd, it checks only once per pull."""
+
+
+class GroupNotReadyError(NotYetError):
+    """Other members of the group cannot take the step yet."""
+
+
+def next_step(
+    root: RootDir, node: str, journal: TransferJournal, peers: Mapping[str, TransferProgress], now: int
+) -> Enter | AwaitPeers:
+    """Return the next step of a member, which gives up if another member has."""
+    transfer, own = journal.transfer, journal.progress
+    if node == transfer.leader and own.phase not in OUTCOMES and handover.may_give_up(transfer, node, own):
+        for other in _open_members(root, journal):
+            if other.progress.phase is Phase.ABORTED and other.progress.attempt >= own.attempt:
+                return Enter(Phase.ABORTED, f"it moves with {other.transfer.assignment}, which failed")
+
+    # A node that is switched off has no use for the old addresses, and must not hold up a whole server.
+    if now - journal.started > handover.SILENT_SECONDS:
+        present = {node, *peers, *transfer.data_nodes}
+        transfer = replace(
+            transfer, nodes={name: each for name, each in transfer.nodes.items() if name in present}
+        )
+    return handover.next_step(transfer, node, own, peers, now)
+
+
+def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase, now: int) -> None:
+    """Raise `GroupNotReadyError` if `phase` is the stop or the commit, and another member is not due for it."""
+    transfer = journal.transfer
+    is_stop = phase is Phase.STOPPED and node == handover.stopping_node(transfer)
+    is_commit = phase is Phase.COMMITTED and node == transfer.leader
+    if not (is_commit or (is_stop and not is_fenced(root.path, transfer.as_))):
+        return
+    save_state(root, _due_path(journal, phase), now)
+
+    lagging = []
+    for other in _open_members(root, journal):
+        due = load_state(root, _due_path(other, phase), int) or 0
+        is_due = now - due < _DUE_SECONDS and other.progress.phase is not Phase.ABORTED
+        if not (is_due or has_reached(other.progress, phase)):
+            lagging.append(other.transfer.assignment)
+    if lagging:
+        raise GroupNotReadyError(f"waiting for the copy of {', '.join(lagging)}")
+
+
+def _open_members(root: RootDir, journal: TransferJournal) -> list[TransferJournal]:
+    others = (each for id_, each in load_journals(root).items() if id_ in journal.transfer.group)
+    return [each for each in others if each.progress.phase not in FINAL]
+
+
+def _due_path(journal: TransferJournal, phase: Phase) -> str:
+    return f"{VOLATILE}/{journal.transfer.id}/due-{phase}-{journal.progress.attempt}"
