@@ -16,13 +16,14 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from click.testing import Result
+from click.testing import CliRunner, Result
 
 from gitmesh.app.ci import files as ci_files
 from gitmesh.app.forge_setup import history, run
 from gitmesh.app.nodes import access
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
+from gitmesh.cli.main import cli
 from gitmesh.core.declare import declarations
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.remotes import key_roles
@@ -277,6 +278,33 @@ def test_new_mesh_adds_and_revokes_nodes(operator: Operator, monkeypatch: pytest
         assert remote_refs(url, access=world.installed("delphi").access())
         with pytest.raises(RemoteError):
             remote_refs(url, access=access)
+
+
+@pytest.mark.system
+def test_revoking_the_controller_asks_and_can_be_undone(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mesh = operator.world.mesh
+    operator.start("delphi")
+    for _ in range(6):
+        setup = ("forge", "setup", operator.forge.url, "--ssh-key", mesh.parent / "id.pub", "--wait=0")
+        if operator.run(*setup).exit_code == 0:
+            break
+        operator.on_node("delphi", "deploy")
+        operator.on_node("delphi", "pull")
+    keys = operator.forge.deploy_keys()
+
+    with monkeypatch.context() as terminal:
+        terminal.setattr("gitmesh.cli.commands.node.is_interactive", lambda: True)
+        assert CliRunner().invoke(cli, ["node", "revoke", "delphi", f"--repo={mesh}"], "n\n").exit_code
+    assert operator.forge.deploy_keys() == keys and not git(mesh, "status", "--porcelain")
+
+    done = operator.run("node", "revoke", "delphi")
+    assert done.exit_code == 0 and not operator.forge.deploy_keys()
+    assert "git stash && gitmesh forge setup" in done.stderr
+    git(mesh, "stash")
+    operator.setup(0)
+    operator.on_node("delphi", "deploy")
 
 
 @pytest.mark.system

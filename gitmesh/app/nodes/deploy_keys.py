@@ -9,7 +9,9 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.core.declare.declarations import build_remotes_spec
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.record import Record
 from gitmesh.core.model.remotes import KeyRole
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.forge.base import DeployKey, Forge, ForgeChange, ForgePlan
@@ -95,6 +97,18 @@ def _owner(title: str) -> str:
 
 def repository_name(url: str) -> str:
     return url.rpartition("/")[2].removesuffix(".git")
+
+
+def uses_deploy_keys(folder: Path) -> bool:
+    """Return whether gitmesh manages the nodes' keys on a forge."""
+    location = reviewed_forge(folder)
+    return location is not None and bool(location.host_keys)
+
+
+def deployed_controller(record: Record) -> str:
+    """Return the node that runs the controller, or "". A vacant seat keeps its last holder in the record."""
+    holder = record.holders.get("mesh-controller", "")
+    return node_of(holder) if holder in record.assignments else ""
 
 
 def update_node_keys(folder: Path, name: str, *, revoke: bool = False) -> list[str]:

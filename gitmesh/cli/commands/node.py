@@ -12,7 +12,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
 from gitmesh.app.keys.node_token import NodeFile, check_node_name, issue_token
 from gitmesh.app.nodes.access import Target, names_service
-from gitmesh.app.nodes.deploy_keys import update_node_keys
+from gitmesh.app.nodes.deploy_keys import deployed_controller, update_node_keys, uses_deploy_keys
 from gitmesh.app.nodes.lifecycle import (
     REVOKE_COMMAND,
     draft_node_file,
@@ -357,14 +357,16 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
 
 @node.command(epilog="Example: gitmesh node revoke athens")
 @click.argument("name", shell_complete=completers.nodes)
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before removing the controller's deploy key.")
 @pr_option
 @repo_option
 @format_option
-def revoke(name: str, repo: Path | None, form: str) -> None:
+def revoke(name: str, yes: bool, repo: Path | None, form: str) -> None:
     """Revoke a node's keys and rotate its secrets.
 
     Use this if the node NAME is stolen or compromised. Once the change is deployed, its keys are no longer
-    trusted and no secrets are sealed to them. On a forge, its deploy keys are removed immediately.
+    trusted and no secrets are sealed to them. On a forge, its deploy keys are removed immediately. For the
+    controller's node, that stops all deployments, so the command asks first if it runs in a terminal.
 
     Lists every secret that the node ever received, wherever it is used now. For the vault's node, that is
     every secret in the mesh. Requests new values in rotations.d/ for generated secrets; you must change the
@@ -374,6 +376,9 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
     """
     with report_errors_as(form):
         edit = revoke_node(open_to_edit(repo, fetch=True), name)
+        on_forge = uses_deploy_keys(edit.checkout.folder)
+        if on_forge and name == deployed_controller(edit.checkout.record):
+            _confirm_stopping_deployments(name, yes=yes)
         if not edit.changes and form == "text":
             click.echo(f"{name} had no secrets that the vault needs to rotate; nothing was written")
             for note in edit.notes:
@@ -381,8 +386,23 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
         else:
             save_and_print(edit, form)
             if stage_with_rotations(edit.checkout.folder, edit.changes):
-                print_staged(form)
+                print_staged(form, with_undo=not on_forge)
         _update_forge(edit.checkout, name, revoke=True)
+        if on_forge and edit.changes:
+            first = "close the pull request, then run on main:" if is_proposing() else "run: git stash &&"
+            click.echo(f"to undo this before it is merged, {first} gitmesh forge setup", err=True)
+
+
+def _confirm_stopping_deployments(name: str, *, yes: bool) -> None:
+    """Warn, and ask in a terminal. A script continues, because it may be responding to a theft."""
+    click.echo(
+        f"warning: {name} has the only key that can deploy, and this removes it from the forge immediately\n"
+        "  nothing is deployed, not even this revocation, until the controller is replaced: gitmesh recover\n"
+        f"  to replace a working server instead: gitmesh node remove {name} --to NODE",
+        err=True,
+    )
+    if not yes and is_interactive() and not click.confirm(f"Revoke {name}?", err=True):
+        raise CommandError("nothing was changed")
 
 
 @node.command(epilog="Example: gitmesh node replace athens --token-file athens.token")

@@ -36,8 +36,9 @@ def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | N
     print_commit_hint(next_step(saved.after, saved.actions))
 
 
-def print_staged(form: str) -> None:
+def print_staged(form: str, *, with_undo: bool = True) -> None:
     """Report that `stage_with_rotations` staged the changed files."""
     if form == "text" and not is_proposing():
         click.echo("staged the changed files, which must be committed together: git diff --staged")
-        click.echo("to undo all uncommitted changes: git stash")
+        if with_undo:
+            click.echo("to undo all uncommitted changes: git stash")
