@@ -14,6 +14,7 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
+from gitmesh.core.plan.public_changes import PublicChange, PublicKind
 from gitmesh.core.plan.review import ValueChange
 from gitmesh.core.plan.stages import Bypass, RolloutWarning
 from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
@@ -53,16 +54,23 @@ _AVAILABILITY = {
     Availability.AT_RISK: "may interrupt the service",
     Availability.SERVING: "keeps serving",
 }
+_PUBLIC_CHANGES = {
+    PublicKind.DNS: "change the DNS records of {subject} from {old} to {new}",
+    PublicKind.PORT: "clients of {subject} must connect to {new} instead of {old}",
+    PublicKind.PROXY: "the proxy in front of {subject} must reach it on {new} instead of {old}",
+}
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
 def outline(plan: MeshPlan, *, verbose: bool = True) -> tuple[OutlineItem, ...]:
     """Return the plan as sections. Unless `verbose`, a change to many nodes is summarised by cause."""
+    public = _section("public changes", (OutlineItem(describe_public_change(each)) for each in plan.public))
     if verbose or len(plan.nodes) <= MANY_NODES:
         nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
         rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
-        return (*nodes, *rest) or _NO_CHANGES
+        return (*public, *nodes, *rest) or _NO_CHANGES
     return (
+        *public,
         *_items_by_cause(plan),
         *(OutlineItem(each.line, _examples(each.below)) for each in _mesh_sections(plan)),
         *_section("review carefully", map(OutlineItem, _highlights(plan))),
@@ -168,6 +176,10 @@ def _assignment_lines(plan: MeshPlan, planned: AssignmentPlan) -> Iterator[str]:
         yield f"{_AVAILABILITY[forecast.state]} ({', '.join(forecast.why)})"
 
 
+def describe_public_change(change: PublicChange) -> str:
+    return _PUBLIC_CHANGES[change.kind].format(**asdict(change))
+
+
 def _describe_step(step: Step) -> str:
     reasons = ("its parameters changed" if each == "asks" else each for each in step.why)
     why = f" ({', '.join(reasons)})" if step.why else ""
@@ -228,7 +240,7 @@ def as_text(plan: MeshPlan, record: str, *, verbose: bool = True) -> str:
 
 def as_summary(plan: MeshPlan) -> str:
     """Render a short plan for an addition, without the steps that every new assignment has."""
-    lines = []
+    lines = [describe_public_change(each) for each in plan.public]
     for each in (each for planned in plan.nodes.values() for each in planned):
         details = (
             _SUMMARY_TEMPLATES[step.verb].format(step.subject, why=", ".join(step.why))
@@ -366,6 +378,7 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "nodes": {
             node: [_assignment_json(plan, each) for each in planned] for node, planned in plan.nodes.items()
         },
+        **({"public": [asdict(each) for each in plan.public]} if plan.public else {}),
         "everywhere": [_step_json(each) for each in plan.everywhere],
         "secrets": [
             {

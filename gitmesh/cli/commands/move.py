@@ -28,8 +28,8 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     change. When the commit is deployed, the nodes copy its directories while it runs, and stop it only for
     the handover. The old copy is kept until you purge it.
 
-    Git, the vault and the edge need a manual copy, as do all services if `gitmesh` in mesh.yaml is older than
-    0.3.0. `gitmesh plan` shows which data moves automatically.
+    Git and the vault need a manual copy, as do all services if `gitmesh` in mesh.yaml is older than 0.3.0.
+    `gitmesh plan` shows which data moves automatically, and which DNS records and public ports change.
 
     With NEW-NAME, updates every reference to a module whose folder you already renamed.
 

@@ -86,6 +86,7 @@ def apply_node_renames(mesh: Mesh, record: Record) -> Record:
             moving={key: replace(at, node=names.get(at.node, at.node)) for key, at in entry.moving.items()},
             came={key: replace(at, node=names.get(at.node, at.node)) for key, at in entry.came.items()},
             ran_as=tuple(map(new_id, entry.ran_as)),
+            forwarded_by=entry.forwarded_by and tuple(names.get(each, each) for each in entry.forwarded_by),
             unconfirmed={
                 key: tuple(replace(at, node=names.get(at.node, at.node)) for at in places)
                 for key, places in entry.unconfirmed.items()

@@ -18,6 +18,7 @@ from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.declare.network import build_network
+from gitmesh.core.declare.relay_spec import build_relays, with_relay_port
 from gitmesh.core.declare.route_spec import (
     PortGuards,
     certificate_options,
@@ -99,6 +100,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
     }
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
     for id_, spec in specs.items():
+        spec = with_relay_port(resolution, id_, spec)
         stamps = _build_stamps(resolution, specs, id_)
         if bring := _build_copy_commands(resolution, specs, id_, revoked, stamps):
             spec = replace(spec, bring=bring, stamps={name: stamps[name] for name in bring if name in stamps})
@@ -129,6 +131,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             gitmesh=mesh.gitmesh,
             remotes=build_remotes_spec(resolution, name) if can_read(resolution.formats, V0_3) else None,
             backup=backups.get(name),
+            relays=build_relays(resolution, name),
             transfers={
                 id_: each.spec for id_, each in resolution.record.transfers.items() if name in each.spec.nodes
             },

@@ -16,6 +16,7 @@ from gitmesh.core.model.backup import BackupSpec
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
+from gitmesh.core.model.relay import RelaySpec
 from gitmesh.core.model.remotes import RemotesSpec
 from gitmesh.core.model.rotation import Slot
 from gitmesh.core.model.schedule import seconds
@@ -475,6 +476,8 @@ class Declaration(Struct, frozen=True):
     transfers: Mapping[str, Transfer] = field(default_factory=dict)
     """The unfinished data transfers in which this node takes part, by ID."""
     remotes: RemotesSpec | None = None
+    relays: tuple[RelaySpec, ...] = ()
+    """The ports to forward once the edge has left this node."""
 
     @property
     def addresses(self) -> Mapping[str, str]:

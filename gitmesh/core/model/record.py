@@ -134,6 +134,8 @@ class AssignmentRecord(Struct, frozen=True):
     transferring: tuple[str, ...] = ()
     release_images: tuple[str, ...] = ()
     """The digests of the latest images of release jobs, in the order of their first deployment."""
+    forwarded_by: tuple[str, ...] | None = None
+    """The edge's former nodes that forward to it. Empty keeps their port, whose removal would restart it."""
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""

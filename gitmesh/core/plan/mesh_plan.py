@@ -39,6 +39,7 @@ from gitmesh.core.plan.node_plan import (
     renewal_step,
 )
 from gitmesh.core.plan.peer_plan import with_peer_steps
+from gitmesh.core.plan.public_changes import PublicChange, public_changes
 from gitmesh.core.plan.review import ValueChange, changed_values
 from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
@@ -72,6 +73,7 @@ class MeshPlan(Struct, frozen=True):
     - `tentative`: new allocations, which may change if another commit merges first.
     - `values`: old and new values. `rollout`: the stages in which nodes receive the changes.
     - `availability`: whether the services whose containers are replaced keep serving, by ID.
+    - `public`: the addresses that change for clients outside the mesh.
     """
 
     nodes: Mapping[str, tuple[AssignmentPlan, ...]]
@@ -86,6 +88,7 @@ class MeshPlan(Struct, frozen=True):
     rollout: RolloutPlan = field(default_factory=RolloutPlan)
     renamed: Mapping[str, str] = field(default_factory=dict)
     availability: Mapping[str, Forecast] = field(default_factory=dict)
+    public: tuple[PublicChange, ...] = ()
 
     @property
     def changed(self) -> frozenset[str]:
@@ -175,6 +178,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         rollout=with_unstaged(rollout, old.mesh, new.mesh, nodes, dropped),
         renamed=renamed,
         availability=forecast_availability(chain(*nodes.values()), previous, current, new_part),
+        public=public_changes(old, new),
     )
 
 

@@ -19,6 +19,8 @@ class PortRequest(Struct, frozen=True):
 
     assignment: Assignment
     requirement: Requirement
+    previous: int | None = None
+    """The number that a public port had on the node that the assignment is leaving."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -56,8 +58,9 @@ def allocate_ports(
     """Return the ports by (assignment, requirement), and any refusals.
 
     `wanted` must be sorted by assignment ID, then in module order. Recorded ports come first, then newly
-    fixed ones, then the lowest free ports of the node's range. An assignment therefore keeps its ports, even
-    if the range changes. If two newly fixed ports clash, the one already in `earlier` wins.
+    fixed ones, then moved public ones, then the lowest free ports of the node's range. An assignment
+    therefore keeps its ports, even if the range changes. If two newly fixed ports clash, the one
+    already in `earlier` wins.
     """
     given: dict[tuple[str, str], int] = {}
     refusals: list[Refusal] = []
@@ -95,9 +98,13 @@ def _allocate_on_node(
     for each, number in (*turns[0], *turns[1]):
         _claim_port(each, number, taken, given, refusals)
     unavailable = node.reserved | {number for number, _ in taken}
+    for each in new:
+        if each.previous is not None and each.previous not in unavailable:
+            given[each.key] = each.previous
+            unavailable |= {each.previous}
     free = (port for port in range(node.first, node.last + 1) if port not in unavailable)
     for each in new:
-        port = next(free, None)
+        port = given.get(each.key) or next(free, None)
         if port is None:
             refusals.append(_ports_exhausted_refusal(node, each))
         else:

@@ -28,7 +28,14 @@ from gitmesh.core.data.unassigned import (
     with_unassigned,
 )
 from gitmesh.core.model.container_settings import configured_module
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, formats_of, release_to_record
+from gitmesh.core.model.format_versions import (
+    FIRST_RELEASE,
+    V0_2,
+    V0_4,
+    can_read,
+    formats_of,
+    release_to_record,
+)
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Requirement
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
@@ -57,6 +64,7 @@ from gitmesh.core.resolve.checks import CHECKS
 from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.fixed_secrets import generation_settings
+from gitmesh.core.resolve.former_edges import with_former_edges
 from gitmesh.core.resolve.mass_removal import used_allowances
 from gitmesh.core.resolve.node_renames import check_renamed_nodes, renamed_nodes
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports
@@ -123,7 +131,10 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
 
     holders, seat_refusals = assign_seats(mesh)
     mesh, demand, provided, provider_refusals = _bind_demand(mesh, renamed_record, holders)
-    ports, port_refusals = allocate_ports(mesh, renamed_record, _port_requests(demand), earlier)
+    on_todays_nodes = apply_node_renames(mesh, record)
+    # Older controllers allocate afresh, and operators must be able to reproduce their deploys.
+    moved = {new: on_todays_nodes.of(old) for old, new in names.items() if can_read(formats, V0_4)}
+    ports, port_refusals = allocate_ports(mesh, renamed_record, _port_requests(demand, moved), earlier)
     local, local_refusals = _bind_locally(mesh, demand, ports, formats)
     bindings = local | provided
     secrets = _resolve_secrets(mesh, provided)
@@ -136,10 +147,10 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     versioned, version_refusals = with_versions(
         mesh, renamed_record, decided.record, reclaimed, formats, converted=decided.converted
     )
-    on_todays_nodes = apply_node_renames(mesh, record)
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
     versioned = with_release_images(mesh, renamed_record, versioned)
+    versioned = with_former_edges(mesh, on_todays_nodes, versioned)
     versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
 
     draft = ResolutionDraft(
@@ -245,13 +256,16 @@ def used_requirements(mesh: Mesh, assignment: Assignment) -> tuple[Requirement, 
     return tuple(each for each in requires.values() if not each.optional or assignment.opts_into(each.name))
 
 
-def _port_requests(demand: Demand) -> list[PortRequest]:
-    return [
-        PortRequest(each, requirement)
-        for each, requirements in demand.needed
-        for requirement in requirements
-        if requirement.kind is ProviderKind.HOST and requirement.contract == "port"
-    ]
+def _port_requests(demand: Demand, moved: Mapping[str, AssignmentRecord]) -> list[PortRequest]:
+    """Return the ports to allocate. `moved` has the last entries of moved assignments, by their new IDs."""
+    requests = []
+    for each, requirements in demand.needed:
+        for requirement in requirements:
+            if requirement.kind is ProviderKind.HOST and requirement.contract == "port":
+                keeps_number = each.id in moved and requirement.asks.get("reach") == "public"
+                previous = moved[each.id].ports.get(requirement.name) if keeps_number else None
+                requests.append(PortRequest(each, requirement, previous))
+    return requests
 
 
 def _bind_locally(

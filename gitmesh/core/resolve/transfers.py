@@ -101,7 +101,9 @@ class _TransferPlanner:
         is_settled = not (stored.moving or stored.unconfirmed or stored.data_at or stored.ran_as)
         if not is_settled or not stored.leaving.keys().isdisjoint(entry.data_at) or entry.awaited:
             return
-        if self._is_marked_moved(assignment) or not _can_move_automatically(self.mesh, assignment):
+        if self._is_marked_moved(assignment) or not _can_move_automatically(
+            self.mesh, assignment, self.after
+        ):
             return
         cluster = _upgradable_cluster(changes, stored, entry) if writer == id_ else None
         if (changes and cluster is None) or entry.data_at.keys() - {
@@ -297,9 +299,11 @@ class _TransferPlanner:
         )
 
 
-def _can_move_automatically(mesh: Mesh, assignment: Assignment) -> bool:
-    """Return False for git, the controller and the vault, which a handover needs, and for the edge (DNS)."""
-    return is_application(mesh, assignment.id) and "mesh-edge" not in mesh.modules[assignment.module].seats
+def _can_move_automatically(mesh: Mesh, assignment: Assignment, record: Record) -> bool:
+    """Return False for git, the controller and the vault, which a handover needs."""
+    if "mesh-edge" in mesh.modules[assignment.module].seats:
+        return can_read(record.formats or FIRST_RELEASE, V0_4)  # older nodes do not forward its ports
+    return is_application(mesh, assignment.id)
 
 
 def _upgradable_cluster(

@@ -38,6 +38,7 @@ from gitmesh.host.adapters.base import (
 )
 from gitmesh.host.adapters.edge_certificate import missing_certificate_hint, with_provided_certificate
 from gitmesh.host.adapters.edge_proxy import FrontProxy
+from gitmesh.host.adapters.edge_relay import relay_ranges
 from gitmesh.host.adapters.edge_routes import (
     STREAM_CLOSE_DELAY,
     Routes,
@@ -114,7 +115,7 @@ class CaddyEdge:
         """Check that Caddy has the consumer's route and serves a certificate for its name."""
         config, _ = self._read_config(backend)
         routes = {consumer.as_: build_route(backend, consumer)}
-        if with_routes(config, routes, proxy=FrontProxy.of(backend)) != config:
+        if with_routes(config, routes, proxy=FrontProxy.of(backend), relays=relay_ranges(backend)) != config:
             raise RejectedError(f"{consumer.to}: Caddy has no such route")
         self._check_certificate(backend, https_port(config), consumer)
 
@@ -137,7 +138,9 @@ class CaddyEdge:
 
     def _update_routes(self, backend: Backend, routes: Routes, removed: Collection[str]) -> int:
         """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
-        edit = partial(with_routes, removed=removed, proxy=FrontProxy.of(backend))
+        edit = partial(
+            with_routes, removed=removed, proxy=FrontProxy.of(backend), relays=relay_ranges(backend)
+        )
         for _ in range(_TRIES):
             running, etag = self._read_config(backend)
             config = with_provided_certificate(backend, running)

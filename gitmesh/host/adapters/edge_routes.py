@@ -12,6 +12,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.relay import RELAY_LISTENS
 from gitmesh.host.adapters.edge_proxy import FrontProxy, with_forwarded_client
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.shortcuts import fingerprint
@@ -22,6 +23,7 @@ Routes = Mapping[str, Mapping[str, Json]]
 _ID_PREFIX = "gitmesh-"
 _NOT_FOUND_GROUP = "gitmesh_not_found"
 _PROXIED_SERVER = "gitmesh_proxied"
+_RELAY_SERVER = "gitmesh_relayed"
 OWN_SERVER = "gitmesh"
 """The server that is added if no server listens on all addresses. A module may define it instead."""
 STREAM_CLOSE_DELAY = "stream_close_delay"
@@ -65,22 +67,53 @@ def with_routes(
     *,
     rewrite: bool = False,
     proxy: FrontProxy | None = None,
+    relays: Collection[str] = (),
 ) -> Any:
     """Return a copy of `config` with `routes` and without the routes of the `removed` identities.
 
     An existing route that differs only in `STREAM_CLOSE_DELAY` is kept unless `rewrite` is set. Behind a
-    `proxy`, the routes move from the HTTPS servers to one HTTP server.
+    `proxy`, the routes move from the HTTPS servers to one HTTP server. `relays` are the networks that may
+    state a client's address.
     """
     config = copy.deepcopy(config)
     proxied = _servers(config).pop(_PROXIED_SERVER, {})
+    _servers(config).pop(_RELAY_SERVER, None)
     if proxy is None:
-        return _set_https_routes(config, routes, removed, rewrite=rewrite)
+        config = _set_https_routes(config, routes, removed, rewrite=rewrite)
+        if relays:
+            _add_relay_server(config, relays)
+        return config
+    proxy = FrontProxy((*proxy.ranges, *relays), proxy.port)
     config = _set_https_routes(config or {}, {}, {*routes, *removed}, rewrite=rewrite)
     before = [each for each in proxied.get("routes", ()) if _route_owner(each)]
     desired = with_forwarded_client(_by_id(routes, ""))
     after = _in_match_order(_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite))
     _create_object(config, "apps", "http", "servers")[_PROXIED_SERVER] = proxy.server(after)
     return config
+
+
+def _add_relay_server(config: Any, relays: Collection[str]) -> None:
+    """Copy the public HTTPS server to a port of its own, so that the public port believes no PROXY header."""
+    read_client = {"wrapper": "proxy_protocol", "allow": list(relays), "fallback_policy": "REJECT"}
+    for name, server in _servers(config).items():
+        if name == OWN_SERVER or any(
+            map(_is_wildcard_address, _listen_addresses(server, https_port(config)))
+        ):
+            _servers(config)[_RELAY_SERVER] = {
+                "tls_connection_policies": [{}],
+                **_without_ids(server),
+                "listen": [f":{RELAY_LISTENS}"],
+                "listener_wrappers": [read_client, {"wrapper": "tls"}],
+                "automatic_https": {"disable": True},
+                "protocols": ["h1", "h2"],
+            }
+            return
+
+
+def _without_ids(value: Json) -> Json:
+    if isinstance(value, dict):
+        return {key: _without_ids(each) for key, each in value.items() if key != "@id"}
+    return [*map(_without_ids, value)] if isinstance(value, list) else value
 
 
 def _set_https_routes(config: Any, routes: Routes, removed: Collection[str], *, rewrite: bool) -> Any:

@@ -37,6 +37,7 @@ from gitmesh.host.runtimes.images import remove_all_images
 from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
 from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
 from gitmesh.host.runtimes.port_guard import install_guard
+from gitmesh.host.runtimes.relay_unit import install_relay
 from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
@@ -207,6 +208,7 @@ def uninstall(
         if not kept_in:
             release_forwarding(root)
             install_guard(root, {})
+        install_relay(root, ())
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)
     if live:

@@ -8,16 +8,19 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.data.handover import FINAL
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.summary import ApplySummary
+from gitmesh.host.data.journal import load_journals
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.memory import secrets_on_disk_warnings
 from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.pull.guarded_specs import guarded_specs
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
 from gitmesh.host.pull.provider_readiness import provider_problem
@@ -28,8 +31,8 @@ from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding
-from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.port_guard import guard_files, install_guard
+from gitmesh.host.runtimes.relay_unit import install_relay
 from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
 from gitmesh.host.runtimes.units import MeshOwner
 from gitmesh.trust.documents import ApplyFailure
@@ -60,6 +63,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
     # Before a protected service starts, and again once the services that leave have stopped.
     _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
+    _relay_ports(node, runtime, bundle.declaration)  # early, because visitors or a new edge need the ports
     releases = None
     if runtime.starts_containers:
         runner = SystemdReleaseRunner(node.root, bundle.declaration)
@@ -83,6 +87,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     for id_ in summary.stopped.intersection(paused):  # or the pause would block the commit that resumes it
         pause_assignment(node.root, id_, None, node.now)
     network.failed += _guard_ports(node, runtime, with_running_edge(node, bundle.declaration))
+    network.failed += _relay_ports(node, runtime, bundle.declaration)
     if rollout is not None:
         restart_healthy_periods(node.state, rollout, summary, node.now)
         summary = replace(summary, held=(*summary.held, *sorted(unstarted)))
@@ -114,17 +119,35 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
     """Guard the declared ports, and those of services that still run here, as they do during a move."""
     if not runtime.starts_containers:
         return []
-    specs = dict(declaration.assignments)
     tunnel = None if declaration.wireguard is None else declaration.address
     try:
-        for id_ in set(node.applied_ids()) - specs.keys() if node.root.exists(GUARD_SCRIPT) else ():
-            if (earlier := node.applied_declaration(id_)) and id_ in earlier.assignments:
-                specs[id_] = earlier.assignments[id_]
+        specs = guarded_specs(node, declaration)
         if not any_needs_ipv6(specs.values()):
             release_forwarding(node.root)
         install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs, tunnel))
     except (ContainerError, OSError) as error:
         return [ApplyFailure("nftables", f"cannot close the private ports: {error}")]
+    return []
+
+
+def _relay_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> list[ApplyFailure]:
+    """Forward the edge's ports, unless the edge is still here and may have to resume."""
+    if not runtime.starts_containers:
+        return []
+    relays = declaration.relays
+    for id_, applied in node.state.applied().assignments.items() if relays else ():
+        is_leaving = applied.containers and id_ not in declaration.assignments
+        earlier = node.applied_declaration(id_) if is_leaving else None
+        if earlier and id_ in earlier.assignments and "route" in earlier.assignments[id_].provides:
+            relays = ()
+    for journal in load_journals(node.root).values():
+        arriving = declaration.assignments.get(journal.transfer.assignment)
+        if arriving and "route" in arriving.provides and journal.progress.phase not in FINAL:
+            return []  # keep forwarding until a returning edge can start
+    try:
+        install_relay(node.root, relays)
+    except (ContainerError, OSError) as error:
+        return [ApplyFailure("relay", f"cannot forward the edge's ports: {error}")]
     return []
 
 

@@ -1,0 +1,66 @@
+"""Find the effects of a commit that need action outside the mesh: in DNS, at a proxy or by clients."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh.core.model.behind_proxy import EDGE_SEAT, proxy_ranges
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.routes import route_options
+
+
+class PublicKind(StrEnum):
+    DNS = "dns"
+    PORT = "port"
+    PROXY = "proxy"
+
+
+class PublicChange(Struct, frozen=True, order=True):
+    """The `old` and `new` address of a host name, of a port requirement, or of an edge behind a proxy."""
+
+    kind: PublicKind
+    subject: str
+    old: str
+    new: str
+
+
+def public_changes(old: Resolution, new: Resolution) -> tuple[PublicChange, ...]:
+    """Return the existing sites and public ports whose address changes."""
+    current_ids = {entry.as_: id_ for id_, entry in new.record.assignments.items()}
+    found: set[PublicChange] = set()
+    for (id_, name), before in old.bindings.items():
+        after = new.bindings.get((current_ids.get(old.record.of(id_).as_, id_), name))
+        if after is None:
+            continue
+        if before.contract.name == after.contract.name == "route":
+            found.update(_route_changes(new, after, _host(old, before.by), _host(new, after.by)))
+        elif before.rule == after.rule == "public":
+            old_port, new_port = before.fields["port"], after.fields["port"]
+            if old_port == new_port and EDGE_SEAT in after.consumer.holds:
+                continue  # visitors follow DNS
+            addresses = _join(_host(old, id_), old_port), _join(_host(new, after.consumer.id), new_port)
+            found.add(PublicChange(PublicKind.PORT, f"{after.consumer.id}.{name}", *addresses))
+    return tuple(sorted(each for each in found if each.old != each.new))
+
+
+def _route_changes(resolution: Resolution, route: Binding, old: str, new: str) -> list[PublicChange]:
+    if old == new or "name" not in route.contract.asks:
+        return []
+    if proxy_ranges(resolution.mesh, resolution.mesh.assignments[route.by]):
+        return [PublicChange(PublicKind.PROXY, route.by, old, new)]
+    options = route_options(resolution.reader, route)
+    names = (resolution.reader.ask(route, "name"), *options.get("aliases", ()), *options.get("redirects", ()))
+    return [PublicChange(PublicKind.DNS, str(name), old, new) for name in names]
+
+
+def _host(resolution: Resolution, id_: str) -> str:
+    node = resolution.mesh.nodes[node_of(id_)]
+    return node.public or node.address
+
+
+def _join(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,0 +1,46 @@
+"""Adjust the port guards while services and the edge are between nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.declaration import MESH_MODULE, AssignmentSpec, Declaration, GuardSpec
+from gitmesh.core.model.relay import RELAY_PORT
+from gitmesh.host.data.journal import load_journals
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
+
+
+def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, AssignmentSpec]:
+    """Return the declared assignments and those that still run here, open to the edge that serves them."""
+    specs = dict(declaration.assignments)
+    new_edges = {each.target for each in declaration.relays}
+    unfinished = (each for each in load_journals(node.root).values() if not each.is_finished)
+    held = {id_ for each in unfinished for id_ in each.transfer.holds}
+    for id_ in node.applied_ids() if node.root.exists(GUARD_SCRIPT) else ():
+        if id_ in specs and id_ not in held:
+            continue
+        earlier = node.applied_declaration(id_)
+        if earlier is None or id_ not in earlier.assignments:
+            continue
+        running = earlier.assignments[id_]
+        specs[id_] = _also_admitting(specs[id_], running.guards) if id_ in specs else running
+    if new_edges:
+        # Containers share this node's address, so they could otherwise claim any client address.
+        guards = [GuardSpec(each, RELAY_PORT) for each in new_edges]
+        for_proxy = (each for each in declaration.relays if each.sources and each.address != "127.0.0.1")
+        guards += (GuardSpec(declaration.address, each.port, each.sources) for each in for_proxy)
+        specs[f"{MESH_MODULE}@{node.name}"] = AssignmentSpec(MESH_MODULE, guards=tuple(guards))
+    return specs
+
+
+def _also_admitting(spec: AssignmentSpec, others: Iterable[GuardSpec]) -> AssignmentSpec:
+    """Return `spec` with its own ports also open to the sources that `others` list for them."""
+    extra = {(each.address, each.port): each.sources for each in others}
+    guards = []
+    for guard in spec.guards:
+        sources = {*guard.sources, *extra.get((guard.address, guard.port), ())}
+        guards.append(replace(guard, sources=tuple(sorted(sources))) if guard.sources else guard)
+    return replace(spec, guards=tuple(guards))

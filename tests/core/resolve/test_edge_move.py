@@ -1,0 +1,86 @@
+"""Moving the edge or a public port: the transfer, the relays and the plan."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.codec import decode, encode
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.relay import RELAY_PORT, RELAYED_BY, RelaySpec
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.public_changes import PublicChange, PublicKind
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.report.plan import describe_public_change, outline
+from tests.core.data.histories import BASE, NODES
+from tests.core.resolve.test_routes import APP, assignment, base, resolved
+
+OLD, NEW = "127.0.0.13", "127.0.0.11"
+EDGE, DELPHI = "assignments/delphi/caddy.yaml", "nodes/delphi.yaml"
+MOVE = {EDGE: "", "assignments/athens/caddy.yaml": base()[EDGE] + "as: caddy_delphi\n"}
+
+
+def enrolled() -> dict[str, str]:
+    paths = (f"nodes/{name}.yaml" for name in NODES)
+    return {path: base()[path] + BASE[path].splitlines(keepends=True)[-1] for path in paths}
+
+
+def edge_move(files: dict[str, str]) -> tuple[Resolution, Resolution]:
+    before = resolved({"aliases": ["www.example.org"]}, enrolled() | files)
+    after = resolved({"aliases": ["www.example.org"]}, enrolled() | files | MOVE, before.record)
+    assert not after.refusals
+    return before, after
+
+
+def test_edge_is_transferred_and_its_old_node_forwards() -> None:
+    before, after = edge_move({DELPHI: enrolled()[DELPHI] + "ipv6: true\n"})
+    (transfer,) = after.record.transfers.values()
+    assert [each.name for each in transfer.spec.parts] == ["config", "data"]
+    declared = build_declarations(after)
+    assert declared["delphi"].relays == (
+        RelaySpec("::", 80, NEW, 80),
+        RelaySpec("::", 443, NEW, RELAY_PORT, names_client=True),
+    )
+    (guard,) = declared["athens"].assignments["caddy@athens"].guards
+    assert (guard.port, guard.sources) == (RELAY_PORT, (OLD,))
+    plan = plan_mesh(before, after)
+    assert plan.public == tuple(
+        PublicChange(PublicKind.DNS, name, "delphi.example.org", "athens.example.org")
+        for name in ("app.example.org", "www.example.org")
+    )
+    assert outline(plan)[0].below[0].line == describe_public_change(plan.public[0])
+
+
+def test_retirement_ends_the_trust_without_restarting_the_edge() -> None:
+    _, moved = edge_move({})
+    record, running = moved.record, build_declarations(moved)["athens"].assignments["caddy@athens"]
+    for state, trusted in (("active", [OLD]), ("retired", []), ("retired", [])):
+        later = resolved({}, enrolled() | MOVE | {DELPHI: f"{enrolled()[DELPHI]}state: {state}\n"}, record)
+        edge = build_declarations(later)["athens"].assignments["caddy@athens"]
+        assert (edge.provides["route"].options[RELAYED_BY], edge.containers) == (trusted, running.containers)
+        record = decode(Record, encode(later.record))
+
+
+def test_only_the_front_proxy_is_forwarded() -> None:
+    before, after = edge_move({"mesh.yaml": base()["mesh.yaml"] + "behind-proxy: [127.0.0.1]\n"})
+    relay = RelaySpec("127.0.0.1", 8080, NEW, RELAY_PORT, sources=("127.0.0.1/32",))
+    assert build_declarations(after)["delphi"].relays == (relay,)
+    assert [each.kind for each in plan_mesh(before, after).public] == [PublicKind.PROXY]
+
+
+def test_older_format_keeps_the_manual_move() -> None:
+    _, after = edge_move({"mesh.yaml": base()["mesh.yaml"].replace("0.4.0", "0.3.0")})
+    assert (after.record.transfers, after.record.of("caddy@athens").forwarded_by) == ({}, None)
+
+
+@pytest.mark.parametrize(("port", "expected"), [(31005, 31005), (31000, 31001)], ids=["free", "taken"])
+def test_public_port_keeps_its_number_if_free(port: int, expected: int) -> None:
+    files = {
+        "modules/app/module.yaml": APP.replace("listens: 80", "listens: 80, reach: public"),
+        "nodes/athens.yaml": base()["nodes/athens.yaml"].replace("31000", str(port)),
+    }
+    before = resolved({}, files)
+    files["assignments/athens/app.yaml"] = ""
+    files["assignments/sparta/app.yaml"] = assignment({}, **{"as": "app_athens"})
+    (change,) = plan_mesh(before, resolved({}, files, before.record)).public
+    assert (change.old, change.new) == (f"athens.example.org:{port}", f"127.0.0.12:{expected}")
