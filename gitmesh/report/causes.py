@@ -279,7 +279,7 @@ class _CauseGraph:
             yield self._find(node, Reason.DEPLOY_REFUSED)
         elif reason is Reason.AWAITS_ROLLOUT and "@" in subject:
             yield self._find(subject.partition("@")[0], Reason.ROLLOUT_STOPPED, reason)
-        elif reason is Reason.AWAITS_DEPLOY:
+        elif reason is Reason.AWAITS_DEPLOY and condition.severity is not Severity.FAILED:
             yield self._find(self._controller, Reason.JOB_FAILED)
         elif reason is Reason.JOB_FAILED and subject == self._controller:
             yield self._find(MAIN, Reason.MAIN_REFUSED)

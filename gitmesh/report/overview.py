@@ -253,6 +253,8 @@ def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
         condition.message
     ):
         return [Hint(f"{RECOVER_VAULT} --key RECOVERY.age", names["vault"], needs_key_file=True)]
+    if condition.reason is Reason.AWAITS_DEPLOY and condition.severity is Severity.FAILED:
+        return [Hint("gitmesh explain awaits-deploy")]  # the deployed controller cannot help
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
         return [Hint("gitmesh deploy", node_of(status.controller), remark="to see why the deploy is blocked")]
     if condition.reason is Reason.PROVIDER_REFUSED and is_data_lost(condition.message):

@@ -8,9 +8,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.keys.forced_rotations import received_by_node
+from gitmesh.app.nodes.deploy_keys import deployed_controller
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import pushed_at
-from gitmesh.core.model.condition import MAIN, Condition, Reason, escalate_overdue
+from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity, escalate_overdue
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Reviewer, UnsignableError
 from gitmesh.deploy.blockers import find_approval_blocker, find_blocker, find_reader_blocker
@@ -20,6 +22,9 @@ from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.repo.git.log import commits
 from gitmesh.report.wording import pluralize
 from gitmesh.trust.verify import Head
+
+_HANDOVER_SECONDS = 60
+"""The time that `node remove` and `recover` get to run a new controller's first deployment."""
 
 
 def load_agenda(origin: Origin, main: RemoteState) -> Agenda | None:
@@ -138,4 +143,20 @@ def main_conditions(
             )
     if hold is not None:
         return conditions(Reason.AWAITS_DEPLOY, f"is held back: {hold.message}")
+    if why := _why_no_controller(main, head, node_of(resolution.holders.get("mesh-controller", ""))):
+        (stuck,) = conditions(Reason.AWAITS_DEPLOY, f"no controller deploys it, because {why}")
+        return [stuck if now - stuck.since < _HANDOVER_SECONDS else replace(stuck, severity=Severity.FAILED)]
     return conditions(Reason.AWAITS_DEPLOY, "has valid changes that are not deployed yet")
+
+
+def _why_no_controller(main: RemoteState, head: Head, next_node: str) -> str:
+    """Return why the running controller cannot deploy main, which puts it on `next_node`, or ""."""
+    running = main.mesh.nodes.get(deployed_controller(main.record))
+    if running is None or not next_node:
+        return ""  # CI or a git hook may have the key
+    old_keys, new_keys = head.trusted.root.roles.deployer.keys, main.trusted.root.roles.deployer.keys
+    if next_node != running.name and set(old_keys).isdisjoint(new_keys):
+        return f"it moves the controller to {next_node}, whose job starts only after a deployment"
+    if running.state == "revoked" and main.mesh.forge and main.mesh.forge.host_keys:
+        return f"the revoked node {running.name} had the only key that can push to the forge"
+    return ""

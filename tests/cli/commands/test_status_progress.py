@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.app.nodes import mesh_status
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.host.pull.conditions import PullFinding
 from gitmesh.trust.errors import RESTORE_GUIDE
+from gitmesh.trust.keys import SigningKey
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.world import DAY, World, git
@@ -91,6 +93,31 @@ def test_change_is_tracked_from_main_to_nodes(world: World, monkeypatch) -> None
     assert causes(world)[0][0] == "overdue"
     world.pull("athens")
     assert status(world)["running"] == ["athens", "delphi"]
+
+
+@pytest.mark.parametrize(("lost", "severity"), [("forge", "failed"), ("role", "failed"), ("", "waiting")])
+def test_commit_that_no_controller_deploys_fails_after_a_minute(
+    world: World, lost: str, severity: str
+) -> None:
+    world.write("modules/controller/module.yaml", "module: controller\nseats: [mesh-controller]\n")
+    world.write("assignments/athens/controller.yaml", "holds: [mesh-controller]\n")
+    world.commit_push()
+    assert not world.deploy().refusals
+    world.round()
+    world.edit("nodes/athens.yaml", ["state"], "revoked")
+    if lost == "forge":
+        forge = {"kind": "gitea", "url": "https://forge.invalid/a/b", "host-keys": ["forge ssh-ed25519 AAAA"]}
+        world.edit("mesh.yaml", ["forge"], forge)
+    if lost == "role":
+        keys = ("--set", SigningKey.generate().public_text, "--key", world.root("delphi") / ROOT_KEY)
+        for command in (("move", "controller@athens", "delphi"), ("trust", "deployer", *keys)):
+            assert gitmesh(*command, "--repo", world.mesh).exit_code == 0
+    world.commit_push()
+    assert not status(world)["wrong"]
+    world.pass_time(60)
+    (cause,) = status(world)["causes"]
+    assert (cause["reason"], cause["severity"]) == ("awaits-deploy", severity)
+    assert not [each for each in cause["commands"] if "athens" in each]
 
 
 def test_concurrent_deploy_is_reported_as_waiting(world: World, monkeypatch) -> None:
