@@ -13,7 +13,7 @@ from gitmesh.core.model import size_limits
 from gitmesh.deploy.standby import is_deployed_by_ci
 from gitmesh.repo.git.objects import descends, parents_of, read_files, write_commit
 from gitmesh.repo.git.transport import Access, ResourceLimits, Update, fetch, push, remote_refs
-from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF
+from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF, node_ref, shard_ref
 
 MAIN = "refs/heads/main"
 _MAIL = tuple(
@@ -115,6 +115,12 @@ class History(Struct, frozen=True):
 
     def copy_mailbox(self, source: str, target: str) -> None:
         self._create(target, self._fetch(source, *(f"{each}*" for each in _MAIL)))
+
+    def mirror_deployment(self, source: str, frozen: str) -> None:
+        """Show the nodes that still read the `frozen` repository the current deployment of `source`."""
+        refs = self._fetch(source, FRESH_REF, node_ref("*"), shard_ref("*"), "refs/gitmesh/sealed/*")
+        updates = [Update(ref, commit, force=True) for ref, commit in sorted(refs.items())]
+        push(self.cache, frozen, updates, atomic=True, limits=_LIMITS, access=self.access)
 
     def _fetch(self, url: str, *refs: str) -> dict[str, str]:
         return fetch(self.cache, url, refs, _LIMITS, self.access)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE
@@ -118,7 +118,37 @@ def deploy_on_push_step(first: FirstMachine) -> ShellStep:
     )
 
 
-def recover_vault_step(host: str, recovery_key: Path) -> ShellStep:
+def drop_controller_step(host: Route) -> ShellStep:
+    """Return the step that deletes a replaced controller key, so that its node needs no push access."""
+    return ShellStep(host, f"rm -f /{CONTROLLER_KEY} {_HOOKS_KEY}")
+
+
+def push_checks_step(first: FirstMachine, *, enabled: bool) -> ShellStep:
+    """Return the step that switches the checks which a copy of a whole repository may not pass."""
+    config = f"{_AS_GIT} git -C {first.repo} config"
+    check, limit = ("on", _GIT_SETTINGS["receive.maxInputSize"]) if enabled else ("off", "0")
+    return ShellStep(first.host, f"{config} gitmesh.check {check}\n{config} receive.maxInputSize {limit}")
+
+
+def copy_accounts_step(
+    first: FirstMachine, old: Route, ssh_folder: str, nodes: Mapping[str, AccountSpec]
+) -> ShellStep:
+    """Return the step that admits the `nodes`, and everyone whom the git host `old` admits except itself."""
+    without_nodes = f"/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d"
+    read = ShellStep(
+        old, f"sed '{without_nodes}; / {_KEY_COMMENT}$/d' {shlex.quote(ssh_folder)}/authorized_keys"
+    )
+    lines = [account_line(first.repo, name, account) for name, account in nodes.items()]
+    merge = f"sed '{without_nodes}' $0 > $0.old; awk '!seen[$0]++' - $0.old > $0.new; mv $0.new $0; rm $0.old"
+    return ShellStep(
+        first.host,
+        f"{_AS_GIT} sh -ec {shlex.quote(merge)} {_AUTHORIZED_KEYS}",
+        lambda: "\n".join([ACCOUNTS_BEGIN, *lines, ACCOUNTS_END, read.run()]).encode(),
+        "Give the same operators and nodes access as on the old git host.",
+    )
+
+
+def recover_vault_step(host: Route | str, recovery_key: Path) -> ShellStep:
     """Return the step that restores the vault's store, and lets it accept newer secrets from the nodes."""
     return ShellStep(
         host,

@@ -1,16 +1,29 @@
-"""Give the new machine the roles of a lost git host and controller."""
+"""Give the new machine the roles of another: git, the controller and the vault."""
 
 from __future__ import annotations
 
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.app.keys.next_root import with_roles
+from gitmesh.app.keys.role_edits import replace_controller_key
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.preflight import GIT_HOME, FirstMachine
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, open_assignment
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.move import move_assignment
+from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.app.workspace.shipped import shipped_files
+from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.mesh import Assignment
+from gitmesh.deploy.remote_state import newest_root
 from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.trust.documents import Root, VaultRole
+from gitmesh.vault.handed_secrets import open_handed, seal_handed
+from gitmesh.vault.sops import SopsReadError
 
-GIT, CONTROLLER = "mesh-git", "mesh-controller"
+GIT, CONTROLLER, VAULT = "mesh-git", "mesh-controller", "mesh-vault"
 _MODULES = {GIT: "gitmesh-git", CONTROLLER: "gitmesh-controller"}
 
 
@@ -38,3 +51,28 @@ def host_git(checkout: Checkout, first: FirstMachine) -> Checkout:
     after = draft.after()
     settings = put(put(after.files["mesh.yaml"], ["origin"], first.origin), ["mailbox"], first.origin)
     return after.with_files({"mesh.yaml": drop(settings, ["forge"])})
+
+
+def with_role_keys(root: Root, vault: VaultRole | None, controller: str | None) -> Root:
+    """Return the trust root with new public keys. None keeps a role's keys."""
+    if vault and root.roles.vault.sign != vault.sign:
+        root = with_roles(root, vault=replace(vault, epoch=root.roles.vault.epoch + 1))
+    return replace_controller_key(controller).apply(root) if controller else root
+
+
+def reencrypt_storage_credential(checkout: Checkout, recovery_key: Path) -> None:
+    """Encrypt the credential to the new vault, which needs it for every node that joins later.
+
+    The new file ends the warning that a revoked node knows the value. The vault reports its reuse.
+    """
+    path = f"handed/{CREDENTIAL}.yaml"
+    if path not in checkout.files:
+        return
+    root = newest_root(checkout.files).root
+    try:
+        value = open_handed(CREDENTIAL, checkout.files[path], recovery_key)
+    except SopsReadError as error:
+        warn(f"warning: nodes that join later cannot use {path}: {error}")
+        return
+    recipients = (root.roles.vault.age, *root.recovery.age)
+    write_changes(checkout, {path: seal_handed(CREDENTIAL, value, recipients)})

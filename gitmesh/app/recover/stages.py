@@ -7,13 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
-from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain, with_roles
+from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain
 from gitmesh.app.keys.node_token import NodeFile
-from gitmesh.app.keys.role_edits import replace_controller_key
 from gitmesh.app.log import warn
 from gitmesh.app.nodes import start_steps
 from gitmesh.app.nodes.await_restore import await_restore
@@ -24,21 +22,26 @@ from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
 from gitmesh.app.recover.old_nodes import find_node, reconnect_script
 from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan
-from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder, host_git, take_seat
+from gitmesh.app.recover.roles import (
+    CONTROLLER,
+    GIT,
+    find_holder,
+    host_git,
+    reencrypt_storage_credential,
+    take_seat,
+    with_role_keys,
+)
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.publish import push_main
 from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
-from gitmesh.core.model.backup import CREDENTIAL
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wireguard import endpoint_at, port_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.trust.documents import Root
-from gitmesh.vault.handed_secrets import open_handed, seal_handed
-from gitmesh.vault.sops import SopsReadError
 
 _TITLE = "Recover the mesh: "
 
@@ -124,9 +127,7 @@ class MeshRecovery(Struct, frozen=True):
         vault, controller = generate_remote_keys(plan.host, plan.node)
 
         def edit(root: Root) -> Root:
-            if root.roles.vault.sign != vault.sign:
-                root = with_roles(root, vault=replace(vault, epoch=root.roles.vault.epoch + 1))
-            return replace_controller_key(controller).apply(root) if plan.is_controller else root
+            return with_role_keys(root, vault, controller if plan.is_controller else None)
 
         checkout = self._open()
         if (pending := load_root_chain(checkout).pending) and pending.root.roles.vault.sign != vault.sign:
@@ -140,24 +141,7 @@ class MeshRecovery(Struct, frozen=True):
             raise CommandError(
                 f"the trust root needs more signatures\nin {self.folder}, run: gitmesh trust sign --key FILE"
             )
-        self._reencrypt_storage_credential()
-
-    def _reencrypt_storage_credential(self) -> None:
-        """Encrypt the credential to the new vault, which needs it for every node that joins later.
-
-        The new file ends the warning that a revoked node knows the value. The vault reports its reuse.
-        """
-        checkout, path = self._open(), f"handed/{CREDENTIAL}.yaml"
-        if path not in checkout.files:
-            return
-        root = newest_root(checkout.files).root
-        try:
-            value = open_handed(CREDENTIAL, checkout.files[path], self.options.recovery_key)
-        except SopsReadError as error:
-            warn(f"warning: nodes that join later cannot use {path}: {error}")
-            return
-        recipients = (root.roles.vault.age, *root.recovery.age)
-        write_changes(checkout, {path: seal_handed(CREDENTIAL, value, recipients)})
+        reencrypt_storage_credential(self._open(), self.options.recovery_key)
 
     def _push_keys(self) -> None:
         clone = OperatorClone(self.folder)

@@ -78,6 +78,29 @@ def unmerged_requests(folder: Path) -> list[str]:
     return [each.url for each in requests if each.branch in listed.splitlines() and not each.from_fork]
 
 
+def find_proposal(folder: Path, title: str) -> PushedBranch | None:
+    """Return the unmerged branch that any clone proposed under `title`, unless its request was closed."""
+    pattern = f"refs/remotes/origin/{_branch_name(title, '[0-9a-f]' * 7)}"
+    listed = git_output(
+        folder, "for-each-ref", "--no-merged=origin/main", "--format=%(refname:lstrip=3)", pattern
+    )
+    if not listed:
+        return None
+    branches = listed.splitlines()
+    if not (location := reviewed_forge(folder)):
+        return PushedBranch(branches[0], None, "it is not merged yet")
+    try:
+        requests = open_forge(location.kind, location.url).pull_requests()
+    except ForgeError as error:
+        return PushedBranch(branches[0], None, error.message)
+    found = (each for each in requests if each.branch in branches and not each.from_fork)
+    return next((PushedBranch(each.branch, each.url) for each in found), None)
+
+
+def _branch_name(title: str, suffix: str) -> str:
+    return "-".join((*re.findall(r"[a-z0-9]+", title.lower()[:60]), suffix))
+
+
 def _plan_body(folder: Path, branch: str) -> str:
     """Return a pushed branch's plan or refusals as Markdown. It names the commit, since more may follow."""
     # A single-branch clone does not track the branches that it pushes.
@@ -100,7 +123,7 @@ def _move_to_new_branch(clone: OperatorClone, title: str) -> str:
     """
     base = clone.git("merge-base", "HEAD", "origin/main")
     digest = hashlib.sha256(clone.git("rev-parse", base, "HEAD^{tree}").encode()).hexdigest()
-    branch = "-".join((*re.findall(r"[a-z0-9]+", title.lower()[:60]), digest[:7]))
+    branch = _branch_name(title, digest[:7])
     if not git_output(clone.folder, "branch", "--list", branch):
         published = git_output(clone.folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}")
         clone.git("branch", "--no-track", branch, published or "HEAD")

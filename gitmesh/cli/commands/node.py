@@ -41,6 +41,7 @@ from gitmesh.app.workspace.save_edits import next_step
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_list import list_nodes
+from gitmesh.cli.commands.node_remove import remove_node
 from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
@@ -444,4 +445,5 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
 
 node.add_command(adopt_node)
 node.add_command(list_nodes)
+node.add_command(remove_node)
 node.add_command(rename_node)

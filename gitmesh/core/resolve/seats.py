@@ -72,7 +72,7 @@ GUARDED_SEATS = ("mesh-vault", "mesh-git", "mesh-controller", "mesh-broker")
 
 
 def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse a move of a guarded seat, unless the previous holder's node is revoked.
+    """Refuse a move of a guarded seat, unless the previous holder's node is revoked or names its successor.
 
     Filling a seat for the first time is not a move. The trust root decides where the vault is. An unsigned
     root that moves it is accepted here, because it must reach main to be signed; `awaits_root` then delays
@@ -88,6 +88,8 @@ def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
         if before is None or after is None or before == after or _is_on_revoked_node(mesh, before):
             continue
         node, holder = node_of(before), mesh.assignments[after]
+        if node in mesh.nodes and mesh.nodes[node].successor == holder.node:
+            continue
         yield Refusal(
             Code.SEAT_BREAK_GLASS,
             after,
@@ -95,6 +97,9 @@ def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
             holder.at.child("holds", holder.holds.index(seat)),
             answers=(
                 _keep_seat_fix(mesh, holder, seat, before),
+                Fix(
+                    f"to replace `{node}`, undo this change and use `gitmesh node remove {node} --to {holder.node}`"
+                ),
                 Fix(
                     f"if `{node}` is lost, set `state: revoked` in nodes/{node}.yaml, keep that file, and "
                     "follow the break-glass procedure",

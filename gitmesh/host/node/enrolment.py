@@ -125,13 +125,16 @@ def write_ssh_config(root: Path, roles: Collection[KeyRole], suffix: str = "") -
     root = root.absolute()
     for role, name in SSH_FILES.items():
         if role in roles and not (root / name).exists():
-            text = (
-                f"IdentityFile {_quote_ssh_path(root / GIT_KEYS[role])}\n"
-                "IdentitiesOnly yes\nBatchMode yes\nConnectTimeout 20\n"
-                f"UserKnownHostsFile {_quote_ssh_path(root / ETC / 'known_hosts')}\n"
-                "GlobalKnownHostsFile none\nStrictHostKeyChecking accept-new\n"
-            )
-            fsops.write(root / (name + suffix), text.encode(), 0o644)
+            fsops.write(root / (name + suffix), ssh_config_text(root, role).encode(), 0o644)
+
+
+def ssh_config_text(root: Path, role: KeyRole) -> str:
+    return (
+        f"IdentityFile {_quote_ssh_path(root / GIT_KEYS[role])}\n"
+        "IdentitiesOnly yes\nBatchMode yes\nConnectTimeout 20\n"
+        f"UserKnownHostsFile {_quote_ssh_path(root / ETC / 'known_hosts')}\n"
+        "GlobalKnownHostsFile none\nStrictHostKeyChecking accept-new\n"
+    )
 
 
 def _quote_ssh_path(path: Path) -> str:

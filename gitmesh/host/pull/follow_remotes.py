@@ -24,7 +24,7 @@ from gitmesh.trust.documents import FRESH_REF, ReportedRemotes
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import InvalidKeyError
 
-_FOLLOWED = f"{HOME}/trust/remotes.json"
+FOLLOWED = f"{HOME}/trust/remotes.json"
 """The declared remotes that the node last followed."""
 _KNOWN_HOSTS = f"{ETC}/known_hosts"
 
@@ -52,13 +52,13 @@ def follow_remotes(node: LocalNode, verified: VerifyResult) -> tuple[LocalNode, 
         reason = "waiting for setup; if this persists, run `gitmesh forge setup`" if is_expected else error
         verified.notes.remarks.append(f"has not switched to {origin}: {reason}")
         return node, ReportedRemotes(origin, keys, str(error))
-    node.root.update(_FOLLOWED, json.dumps(codec.encode(wanted), sort_keys=True).encode(), 0o600)
+    node.root.update(FOLLOWED, json.dumps(codec.encode(wanted), sort_keys=True).encode(), 0o600)
     return node, ReportedRemotes(origin, keys) if keys else None
 
 
 def _last_followed(node: LocalNode) -> RemotesSpec | None:
     with suppress(FileNotFoundError, ValueError, codec.DecodeError):
-        return codec.decode(RemotesSpec, json.loads(node.root.read(_FOLLOWED)))
+        return codec.decode(RemotesSpec, json.loads(node.root.read(FOLLOWED)))
     return None
 
 

@@ -1,0 +1,1 @@
+"""`gitmesh node remove`: move everything off a node, then retire it."""

@@ -1,0 +1,225 @@
+"""Inspect both machines, and describe what a removal will do and what prevents it."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from gitmesh.app.nodes.access import route_in
+from gitmesh.app.nodes.install import parse_facts
+from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.behind_proxy import EDGE_SEAT
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import ProviderKind
+from gitmesh.core.model.transfer import Storage
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
+from gitmesh.trust.documents import FRESH_REF
+
+
+class MovingData(Struct, frozen=True):
+    """A directory's requirement ID, its paths on the old and new node, and its size in bytes."""
+
+    name: str
+    source: str
+    target: str
+    size: int
+
+
+class RemovalPreview(Struct, kw_only=True):
+    """The effects of a removal (schemas/node-remove.json). It cannot begin while there are `conflicts`."""
+
+    services: list[str] = []
+    roles: list[str] = []
+    data: list[MovingData] = []
+    left_behind: list[str] = []
+    interruptions: list[str] = []
+    dns: list[str] = []
+    warnings: list[str] = []
+    conflicts: list[str] = []
+
+
+def preview_removal(removal: Removal) -> RemovalPreview:
+    """Return the effects of the remaining stages, without changing anything. Raises `CommandError`."""
+    preview = RemovalPreview(
+        services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
+    )
+    if not removal.new:
+        return preview
+    preview.dns = dns_changes(removal)
+    preview.conflicts += _node_conflicts(removal)
+    if preview.conflicts:
+        return preview
+
+    after = removal.with_services_moved()
+    preview.conflicts += _move_conflicts(removal, after)
+    preview.interruptions += _interruptions(removal)
+    preview.data += _measure_data(removal, after)
+    preview.conflicts += _space_conflicts(removal, preview.data)
+    preview.conflicts += _target_conflicts(removal, after, preview.data)
+    if GIT in removal.roles:
+        preview.conflicts += _git_conflicts(removal)
+    if len(removal.services) > len(PORTS):
+        ports = f"{GROUP_PORTS[0]}-{GROUP_PORTS[-1]}"
+        preview.warnings.append(f"a firewall on {removal.old} must admit {removal.new} to TCP ports {ports}")
+    return preview
+
+
+def dns_changes(removal: Removal) -> list[str]:
+    """Return what must point to the new node before the old one is retired."""
+    start = removal.at_start().checkout
+    edge = find_holder(start, EDGE_SEAT)
+    if edge is None or edge.node != removal.old:
+        return []
+    new = removal.checkout.mesh.nodes[removal.new]
+    return [f"point the sites' names to {new.public or new.address}"]
+
+
+def _node_conflicts(removal: Removal) -> Iterator[str]:
+    mesh = removal.checkout.mesh
+    old, new = removal.node, mesh.nodes[removal.new]
+    for node in (old, new):
+        if not node.is_member:
+            yield f"{node.name} is not enrolled, or has left the mesh"
+        elif node.state == "paused":
+            yield f"{node.name} is paused; run: gitmesh node resume {node.name}"
+    if new.successor:
+        yield f"{new.name} is being removed itself"
+    for id_ in removal.services:
+        if (target := removal.target_of(id_)) in mesh.assignments:
+            yield f"{target} already exists, and a node runs a module only once; move one to another node"
+    callers = [
+        each.name for each in mesh.nodes.values() if each.is_member and each.wireguard and not each.endpoint
+    ]
+    if old.endpoint and new.name in callers and len(callers) > 1:
+        yield (
+            f"{', '.join(callers)} cannot connect to each other; set `wireguard.endpoint` in nodes/{new.name}.yaml"
+        )
+
+
+def _move_conflicts(removal: Removal, after: Checkout) -> Iterator[str]:
+    resolution, refusals = after.resolve()
+    for each in refusals:
+        yield "; ".join([f"{each.subject}: {each.message}", *(fix.text for fix in each.answers[:1])])
+    for id_ in () if refusals else removal.services:
+        entry = resolution.record.of(removal.target_of(id_))
+        if names := [*entry.moving, *entry.data_at]:
+            yield (
+                f"{id_} would be down until you copy {', '.join(names)}; finish its earlier move or upgrade, "
+                f"or move it first: gitmesh move {id_} {removal.new}"
+            )
+
+
+def _left_behind(removal: Removal) -> Iterator[str]:
+    record = removal.checkout.record
+    for each in removal.assignments:
+        if each.spread:
+            places = "".join(f", {path}" for path in record.of(each.id).places.values())
+            yield f"{each.id}, which belongs to a spread{places}"
+    for binding in _host_bindings(removal.checkout, removal.services, "access"):
+        yield f"{binding.fields['location']}, which {binding.consumer.id} uses but gitmesh does not manage"
+    for id_, orphan in record.orphans.items():
+        if orphan.node == removal.old and orphan.kind == "directory":
+            yield f"{orphan.where}, the orphan {id_}"
+
+
+def _interruptions(removal: Removal) -> Iterator[str]:
+    moving = removal.services
+    if moving:
+        yield f"{', '.join(moving)}: stopped for the final copy and a restart"
+    for id_, entry in sorted(removal.checkout.record.assignments.items()):
+        if node_of(id_) != removal.old and (used := sorted({*entry.providers.values()} & {*moving})):
+            yield f"{id_}: without {', '.join(used)} during that time"
+    if GIT in removal.roles:
+        yield "git: rejects pushes while the repository is copied"
+    yield f"services whose secrets {removal.old} knew: restarted when these rotate"
+
+
+def _measure_data(removal: Removal, after: Checkout) -> Iterator[MovingData]:
+    parts = {}
+    for transfer in after.resolve()[0].record.transfers.values():
+        for part in transfer.spec.parts:
+            if transfer.spec.writer in removal.services and part.source.kind is Storage.DIRECTORY:
+                parts[f"{transfer.spec.writer}.{part.name}"] = part
+    commands = {
+        name: f"du -sB1 {shlex.quote(part.source.location)}/ | cut -f1" for name, part in parts.items()
+    }
+    sizes = _query(removal, removal.old, commands)
+    for name, part in sorted(parts.items()):
+        yield MovingData(name, part.source.location, part.target.location, int(sizes[name] or 0))
+
+
+def _space_conflicts(removal: Removal, data: list[MovingData]) -> Iterator[str]:
+    find_disk = (
+        'until test -e "$at"; do at=$(dirname "$at"); done; df -B1 --output=avail,target "$at" | tail -1'
+    )
+    disks = _query(
+        removal, removal.new, {each.name: f"at={shlex.quote(each.target)}; {find_disk}" for each in data}
+    )
+    needed, free = Counter[str](), {}
+    for each in data:
+        available, mount = disks[each.name].split(maxsplit=1)
+        needed[mount] += each.size
+        free[mount] = int(available)
+    for mount, size in needed.items():
+        if size > free[mount]:
+            yield f"{mount} on {removal.new} has {free[mount] // 10**6:,} MB free, but needs {size // 10**6:,} MB"
+
+
+def _target_conflicts(removal: Removal, after: Checkout, data: list[MovingData]) -> Iterator[str]:
+    """Yield the conflicts with things on the new machine that the mesh does not know about."""
+    new, targets = removal.new, list(map(removal.target_of, removal.services))
+    tests = {}
+    for each in data:
+        path = shlex.quote(each.target)
+        problem = f"{each.target} on {new} contains other data; move that data away"
+        tests[problem] = f"test ! -e {path}/.gitmesh && ls {path} | grep -qvx lost+found"
+    for binding in _host_bindings(after, targets, "access", "device"):
+        location = str(binding.fields["location"])
+        problem = f"{binding.consumer.id} needs {location}; create, copy or mount it on {new}"
+        tests[problem] = f"test ! -e {shlex.quote(location)}"
+    for binding in _host_bindings(after, targets, "port"):
+        port, is_udp = binding.fields["port"], binding.requirement.asks.get("protocol") == "udp"
+        problem = f"{binding.consumer.id} needs port {port}; stop the program that uses it on {new}"
+        tests[problem] = f"ss -Hln{'u' if is_udp else 't'} sport {port} | grep -q ."
+    commands = {str(number): f"{test} && echo yes" for number, test in enumerate(tests.values())}
+    answers = _query(removal, new, commands).values()
+    yield from (problem for problem, answer in zip(tests, answers, strict=True) if answer)
+
+
+def _git_conflicts(removal: Removal) -> Iterator[str]:
+    checkout, new = removal.checkout, removal.new
+    route, repo = route_in(checkout, new), bare_repo(checkout.mesh.name)
+    if route.jump:
+        yield f"{new} can host git only if you reach it without {route.jump}; set `public` in nodes/{new}.yaml"
+        return
+    for each in machine_conflicts(survey_first_node(route.host, checkout.mesh.name)):
+        yield f"{new}: {each.problem}; {each.fix}"
+    if _query(removal, new, {"deployed": f"git --git-dir={repo} for-each-ref {FRESH_REF}"})["deployed"]:
+        yield f"{repo} on {new} is an earlier repository of a mesh; move it away"
+    if (holder := find_holder(checkout, CONTROLLER)) and holder.node not in (removal.old, new):
+        yield f"git can move only to the controller's node; pass --to {holder.node}"
+
+
+def _host_bindings(checkout: Checkout, ids: list[str], *contracts: str) -> Iterator[Binding]:
+    for (id_, _), each in checkout.resolve()[0].bindings.items():
+        if (
+            id_ in ids
+            and each.requirement.kind is ProviderKind.HOST
+            and each.requirement.contract in contracts
+        ):
+            yield each
+
+
+def _query(removal: Removal, node: str, commands: dict[str, str]) -> dict[str, str]:
+    """Run shell commands on the node, and return the first line of each by the same key."""
+    script = "\n".join(f'echo "{key} $({command})"' for key, command in commands.items())
+    facts = parse_facts(ShellStep(route_in(removal.checkout, node), script).run())
+    return {key: facts[key][0] for key in commands}

@@ -1,0 +1,131 @@
+"""What remains of a node's removal, as read from main, and the edits that move its services and seats."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec import Struct
+
+from gitmesh.app.errors import RefusedError, UsageError
+from gitmesh.app.keys.node_token import NodeFile
+from gitmesh.app.recover.roles import CONTROLLER, GIT, VAULT, find_holder, take_seat
+from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import git_output
+from gitmesh.app.workspace.rename_edits import rename_in_files
+from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.format_versions import V0_4, can_read
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Assignment, Node
+
+_ROLES = (GIT, CONTROLLER, VAULT)
+
+
+class Removal(Struct, frozen=True):
+    """The removal of the node `old` as of `checkout`. `new` is empty if nothing has to move."""
+
+    checkout: Checkout
+    old: str
+    new: str
+
+    @classmethod
+    def of(cls, checkout: Checkout, old: str, to: str | None) -> Removal:
+        """Return the removal that main has begun, or a new one. Raises `CommandError`."""
+        node = require_node(checkout.mesh, old)
+        resolution, refusals = checkout.resolve()
+        if refusals:
+            raise RefusedError("main does not resolve; nothing was changed", "gitmesh check")
+        if not can_read(resolution.formats, V0_4):
+            raise RefusedError(f"removing a node needs the formats of gitmesh {V0_4}", "gitmesh upgrade")
+        if node.state == "revoked" and not node.retired:
+            raise RefusedError(
+                f"{old} is revoked, so its data cannot be copied\nsee docs/how-to/disaster-recovery.md"
+            )
+        if to == old:
+            raise UsageError("--to must name another node")
+        if to and node.successor not in (None, to):
+            raise RefusedError(
+                f"{old} is already moving to {node.successor}", f"gitmesh node remove {old} --cancel"
+            )
+        if new := to or node.successor or "":
+            require_node(checkout.mesh, new)
+        return cls(checkout, old, new)
+
+    @property
+    def node(self) -> Node:
+        return self.checkout.mesh.nodes[self.old]
+
+    @property
+    def assignments(self) -> list[Assignment]:
+        return [each for _, each in sorted(self.checkout.mesh.assignments.items()) if each.node == self.old]
+
+    @property
+    def services(self) -> list[str]:
+        """Return the assignments that transfers move. Those of a spread end with the node."""
+        return [each.id for each in self.assignments if not (each.spread or {*each.holds} & {*_ROLES})]
+
+    @property
+    def roles(self) -> list[str]:
+        """Return the seats that the new node must take, including the controller in a git hook."""
+        held = {seat for each in self.assignments for seat in each.holds}
+        if self.checkout.mesh.forge:
+            held.discard(GIT)  # the forge has replaced its repository
+        if GIT in held and not find_holder(self.checkout, CONTROLLER):
+            held.add(CONTROLLER)
+        return [seat for seat in _ROLES if seat in held]
+
+    @property
+    def arrived(self) -> list[str]:
+        """Return the services that main has moved to the new node since the removal began."""
+        targets = (self.target_of(id_) for id_ in self.at_start().services)
+        return [id_ for id_ in targets if id_ in self.checkout.mesh.assignments]
+
+    def target_of(self, id_: str) -> str:
+        return f"{module_of(id_)}@{self.new}"
+
+    def at(self, commit: str | None) -> Removal:
+        return Removal(open_mesh(self.checkout.folder, commit, like=self.checkout), self.old, self.new)
+
+    def at_start(self) -> Removal:
+        """Return the removal before its first commit, which a merge may have squashed or renamed."""
+        if not self.node.successor:
+            return self
+        search = ("log", "--first-parent", "-1", "-s", "--format=%H", "-Ssuccessor:")
+        return self.at(f"{git_output(self.checkout.folder, *search, '--', self._file.path)}^")
+
+    def with_services_moved(self) -> Checkout:
+        after = _move(self.checkout, self.services, self.new)
+        if CONTROLLER in self.roles and (holder := find_holder(after, CONTROLLER)) and holder.fresh:
+            draft, _ = open_assignment(after, holder.id)
+            draft.drop(["fresh"])  # it applies once, and the controller's move sets it again
+            after = draft.after()
+        return after.with_files({self._file.path: self._file.put({"successor": self.new}).blob})
+
+    def with_services_returned(self) -> Checkout:
+        after = _move(self.checkout, self.arrived, self.old)
+        return after.with_files({self._file.path: self._file.drop("successor").blob})
+
+    def with_seats_moved(self) -> Checkout:
+        """Return the mesh with the vault and the controller on the new node, and no unused git host."""
+        after = self.checkout
+        if VAULT in self.roles:
+            after = take_seat(after, VAULT, self.new).after()
+        if CONTROLLER in self.roles:
+            draft = take_seat(after, CONTROLLER, self.new)
+            if holder := find_holder(after, CONTROLLER):
+                for name in after.record.of(holder.id).places:
+                    draft.add("fresh", name)
+            after = draft.after()
+        if GIT not in self.roles and (holder := find_holder(after, GIT)) and holder.node == self.old:
+            after = after.with_files({holder.at.file: None})
+        return after
+
+    @property
+    def _file(self) -> NodeFile:
+        return NodeFile(self.old, self.checkout.files[f"nodes/{self.old}.yaml"])
+
+
+def _move(checkout: Checkout, ids: Collection[str], node: str) -> Checkout:
+    changes = rename_in_files(checkout, {id_: f"{module_of(id_)}@{node}" for id_ in ids})
+    return checkout.with_files(MeshEdit(checkout, changes).final_changes())

@@ -1,0 +1,123 @@
+"""Move git, the controller and the vault to a node that generates its own keys for them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain, load_signer
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.access import route_in
+from gitmesh.app.nodes.controller_access import generate_forge_keys, rehearsal_step
+from gitmesh.app.nodes.deploy_keys import update_node_keys
+from gitmesh.app.nodes.remote_genesis import generate_remote_keys
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.nodes.start_steps import recover_vault_step
+from gitmesh.app.recover.roles import (
+    CONTROLLER,
+    GIT,
+    VAULT,
+    host_git,
+    reencrypt_storage_credential,
+    with_role_keys,
+)
+from gitmesh.app.remove_node.commits import write_mesh
+from gitmesh.app.remove_node.git_host import GitHostMove
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.deploy.remote_state import newest_root
+from gitmesh.trust.documents import Root
+from gitmesh.trust.keys import AgeKey, read_key
+from gitmesh.trust.sshsig import raw_key
+
+
+class RoleMove(Struct, frozen=True):
+    """The move of the roles that the old node has in `removal`. Methods raise `CommandError`."""
+
+    removal: Removal
+    signing: RootSigning
+    recovery_key: Path | None
+    on_step: StepCallback
+
+    def check_keys(self) -> None:
+        """Refuse missing or wrong keys before anything has moved."""
+        checkout, roles = self.removal.checkout, self.removal.roles
+        if VAULT not in roles and CONTROLLER not in roles:
+            return
+        if load_root_chain(checkout).pending:
+            raise CommandError("another trust change is unfinished; sign or delete it", "gitmesh trust show")
+        if not self.signing.keys:
+            raise UsageError(
+                f"the roles of {self.removal.old} need a new trust root\npass a root key with --key"
+            )
+        trusted = set(map(raw_key, newest_root(checkout.files).root.roles.root.keys))
+        for path in self.signing.keys:
+            if raw_key(load_signer(path).public_text) not in trusted:
+                raise UsageError(f"{path} is not a root key of this mesh", "gitmesh trust show")
+        if VAULT in roles:
+            self._checked_recovery_key()
+
+    def write(self) -> None:
+        """Prepare and test the new node, then write the seats and the trust root to the clone."""
+        removal, checkout = self.removal, self.removal.checkout
+        mesh, route = checkout.mesh, route_in(checkout, removal.new)
+        after, origins = removal.with_seats_moved(), [mesh.origin]
+        if GIT in removal.roles:
+            git = GitHostMove(removal, self.on_step)
+            git.prepare()
+            after = host_git(after, git.machine)
+            origins = [f"ssh://git@127.0.0.1:{git.machine.port}{git.machine.repo}", git.machine.origin]
+        if CONTROLLER in removal.roles and mesh.forge and mesh.forge.host_keys:
+            after = after.with_files(generate_forge_keys(after, removal.new, route))
+        write_mesh(checkout, after)
+
+        if CONTROLLER in removal.roles:
+            for line in update_node_keys(checkout.folder, removal.new):
+                warn(line)
+            mailbox = None if after.mesh.mailbox == after.mesh.origin else after.mesh.mailbox
+            run_steps([rehearsal_step(route, origins, mailbox)], self.on_step)
+        if removal.roles != [GIT]:
+            self._write_root()
+
+    def take_over(self) -> None:
+        """Start the roles on the new node, once main and any approval name it."""
+        removal, route = self.removal, route_in(self.removal.checkout, self.removal.new)
+        steps = []
+        if VAULT in removal.roles:
+            recover = recover_vault_step(route, self._checked_recovery_key())
+            # The status command succeeds once the node runs the vault, whose store must then be kept.
+            script = f"if gitmesh vault status; then exit; fi\n{recover.script}"
+            steps.append(ShellStep(route, script, recover.stdin, recover.purpose))
+        if CONTROLLER in removal.roles or GIT in removal.roles:
+            steps.append(ShellStep(route, "gitmesh deploy", purpose=f"Deploy from {removal.new}."))
+
+        git = GitHostMove(removal, self.on_step) if GIT in removal.roles else None
+        if git:
+            git.copy()
+        run_steps(steps, self.on_step)
+        if git:
+            git.announce()
+
+    def _write_root(self) -> None:
+        removal, folder = self.removal, self.removal.checkout.folder
+        vault, controller = generate_remote_keys(route_in(removal.checkout, removal.new), removal.new)
+
+        def edit(root: Root) -> Root:
+            roles = removal.roles
+            return with_role_keys(
+                root, vault if VAULT in roles else None, controller if CONTROLLER in roles else None
+            )
+
+        change_root(open_mesh(folder), RootEdit(edit), self.signing)
+        if VAULT in removal.roles and (signed := open_mesh(folder)).mesh.vault == removal.new:
+            reencrypt_storage_credential(signed, self._checked_recovery_key())
+
+    def _checked_recovery_key(self) -> Path:
+        if self.recovery_key is None:
+            raise UsageError("the new vault needs the recovery key\npass recovery.age with --recovery-key")
+        recipients = newest_root(self.removal.checkout.files).root.recovery.age
+        if read_key(self.recovery_key, AgeKey).public_text not in recipients:
+            raise UsageError(f"{self.recovery_key} is not a recovery key of this mesh", "gitmesh trust show")
+        return self.recovery_key

@@ -1,0 +1,207 @@
+"""The stages of `gitmesh node remove`. Each finds its work in main and the deployment, so a rerun resumes.
+
+Services move first, while the old node still has git and the controller and can therefore deploy a cancellation.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.next_root import RootSigning
+from gitmesh.app.nodes.access import route_in, ssh_prefix_lookup
+from gitmesh.app.nodes.await_deployment import Outcome
+from gitmesh.app.nodes.deploy_keys import update_node_keys
+from gitmesh.app.nodes.retirement import retire_node, shut_down_step
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.recover.old_nodes import find_node, reconnect_script
+from gitmesh.app.recover.roles import GIT, VAULT, find_holder
+from gitmesh.app.remove_node.commits import (
+    SIGN_HINT,
+    OperatorNeededError,
+    RemovalState,
+    publish_stage,
+    update_clone,
+    write_mesh,
+)
+from gitmesh.app.remove_node.preview import RemovalPreview, dns_changes, preview_removal
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.remove_node.role_move import RoleMove
+from gitmesh.app.remove_node.waits import RemovalWaits
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.pull_requests import find_proposal
+from gitmesh.app.workspace.save_edits import write_changes
+from gitmesh.trust.succession import PENDING_ROOT_PATH
+
+
+class NodeRemoval(Struct, kw_only=True):
+    """One run in `clone`. Methods raise `CommandError`, `RepoError` and `OperatorNeededError`.
+
+    `review` receives the preview before the first change, and raises to prevent it.
+    """
+
+    clone: OperatorClone
+    old: str
+    to: str | None
+    signing: RootSigning
+    recovery_key: Path | None
+    dns_changed: bool
+    waits: RemovalWaits
+    review: Callable[[RemovalPreview], None]
+    on_step: StepCallback
+    notes: list[str] = []
+    """What the operator should know or do afterwards."""
+
+    def preview(self) -> RemovalPreview:
+        removal = Removal.of(open_mesh(self.clone.folder).fetched(), self.old, self.to)
+        _check_has_target(removal)
+        return preview_removal(removal)
+
+    def run(self) -> None:
+        removal = self._read()
+        _check_has_target(removal)
+        self._role_move(removal).check_keys()
+        if removal.services or not (removal.node.successor or removal.node.retired):
+            self._move_services(removal)
+        if (removal := self._read()).roles:
+            self.waits.running(removal.arrived, self.old)
+            self._publish_roles(self._read())
+        self._start_roles(self._read())
+        if not (removal := self._read()).node.retired:
+            self.waits.running(removal.arrived, self.old)
+            self._require_dns(removal)
+            publish_stage(self.clone, f"Retire {self.old}", self._write_retirement)
+        self._shut_down(self._read())
+
+    def cancel(self) -> None:
+        removal = self._read()
+        if removal.node.retired or removal.roles != removal.at_start().roles:
+            raise RefusedError(
+                f"it is too late to cancel, because {self.old} has given up its roles or is retired\n"
+                "finish the removal, or see docs/how-to/replace-server.md#if-something-fails"
+            )
+        for title in (
+            f"Move the services of {self.old}",
+            f"Move the roles of {self.old}",
+            f"Retire {self.old}",
+        ):
+            if proposal := find_proposal(self.clone.folder, title):
+                self.notes.append(f"close {proposal.url or proposal.branch} without merging it")
+        if removal.node.successor:
+            after = removal.with_services_returned()
+            publish_stage(self.clone, f"Keep {self.old}", lambda: write_mesh(removal.checkout, after))
+        if removal.new:
+            self.notes += update_node_keys(self.clone.folder, removal.new)
+            self.notes.append(
+                f"if {removal.new} is permanently lost: gitmesh node revoke {removal.new} --sync"
+            )
+        self.waits.deployed()
+        self._settle()
+
+    def _move_services(self, removal: Removal) -> None:
+        is_empty = not (removal.services or removal.roles)
+        title = f"Retire {self.old}" if is_empty else f"Move the services of {self.old}"
+        if not find_proposal(self.clone.folder, title):
+            self.waits.deployed()  # the record must know where all data is
+            removal = self._read()
+            self.review(preview_removal(removal))
+        if not is_empty:
+            self._announce(f"Copy the data while the services run, then start them on {removal.new}.")
+            publish_stage(
+                self.clone, title, lambda: write_mesh(removal.checkout, removal.with_services_moved())
+            )
+
+    def _publish_roles(self, removal: Removal) -> None:
+        # Retiring in the same commit saves a pull request. The built-in git host needs none, and must move
+        # before DNS does, because nodes may know it by one of the sites' names.
+        retires = GIT not in removal.roles
+        if retires:
+            self._require_dns(removal)
+
+        def write() -> None:
+            self._role_move(removal).write()
+            if retires and not (self.clone.folder / PENDING_ROOT_PATH).exists():
+                self._write_retirement()
+
+        publish_stage(self.clone, f"Move the roles of {self.old}", write)
+
+    def _start_roles(self, removal: Removal) -> None:
+        """Let the new node take the roles that main gives it, and wait until the other nodes follow."""
+        start = removal.at_start()
+        if not start.roles:
+            return
+        deployed = removal.at(removal.checkout.deployed_commit())
+        if deployed.roles:
+            if PENDING_ROOT_PATH in removal.checkout.files:
+                raise OperatorNeededError(RemovalState.AWAITS_SIGNATURES, SIGN_HINT)
+            self.waits.require_approval()
+            self._role_move(deployed).take_over()
+        elif start.roles == [VAULT]:  # the controller is elsewhere, and has not waited for this command
+            self._role_move(start).take_over()
+
+        checkout = self._read().checkout
+        if GIT in start.roles:
+            self.notes.append(f"in other clones: git remote set-url origin {checkout.mesh.origin}")
+            members = {name for name, node in checkout.mesh.nodes.items() if node.is_member}
+            script = shlex.quote(reconnect_script(checkout.mesh.origin).replace("\n", "; "))
+            for name in self.waits.followed(members - {self.old}):
+                ssh = ssh_prefix_lookup(checkout.folder)(name)
+                self.notes.append(f"{name} is offline; when it is back, reconnect it: {ssh} {script}")
+        holders = (find_holder(checkout, seat) for seat in start.roles)
+        self.waits.running([each.id for each in holders if each], self.old)
+
+    def _require_dns(self, removal: Removal) -> None:
+        if not self.dns_changed and (changes := dns_changes(removal)):
+            confirm = "when clients use the new address, add --dns-changed"
+            raise OperatorNeededError(RemovalState.AWAITS_DNS, *changes, confirm)
+
+    def _write_retirement(self) -> None:
+        checkout = open_mesh(self.clone.folder).fetched()
+        write_mesh(checkout, Removal(checkout, self.old, "").with_seats_moved())
+        edit = retire_node(open_mesh(self.clone.folder), self.old)
+        write_changes(edit.checkout, edit.final_changes())
+        self.notes += edit.notes
+
+    def _shut_down(self, removal: Removal) -> None:
+        self.waits.deployed()
+        checkout = removal.checkout
+        self.notes += update_node_keys(checkout.folder, self.old, revoke=True)
+        try:
+            # After the DNS change, the old node's host name may lead to the new one.
+            route = find_node(checkout, self.old, route_in(checkout, removal.new or self.old).host)
+        except CommandError:
+            self.notes.append(
+                f"{self.old} is off or already uninstalled; otherwise, run there: sudo gitmesh leave"
+            )
+        else:
+            run_steps([shut_down_step(route)], self.on_step)
+        self._announce("Wait for the secrets to rotate.")
+        self._settle()
+
+    def _settle(self) -> None:
+        result = self.waits.settled()
+        self.notes += result.caveats
+        if result.outcome is not Outcome.HEALTHY:
+            self.notes.append("the mesh is not healthy yet: gitmesh status")
+
+    def _read(self) -> Removal:
+        update_clone(self.clone)
+        return Removal.of(open_mesh(self.clone.folder), self.old, self.to)
+
+    def _role_move(self, removal: Removal) -> RoleMove:
+        return RoleMove(removal, self.signing, self.recovery_key, self.on_step)
+
+    def _announce(self, purpose: str) -> None:
+        self.on_step(ShellStep(self.clone.folder, "", purpose=purpose))
+
+
+def _check_has_target(removal: Removal) -> None:
+    if not removal.new and (remaining := [*removal.services, *removal.roles]):
+        raise UsageError(
+            f"{removal.old} still has {', '.join(remaining)}", f"gitmesh node remove {removal.old} --to NODE"
+        )
