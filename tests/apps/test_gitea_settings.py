@@ -6,16 +6,18 @@ import subprocess
 from configparser import ConfigParser
 from pathlib import Path
 
+import pytest
+
 from tests.real import PROJECT
 
 SCRIPT = (PROJECT / "mesh-repo-template/modules/gitea/entrypoint.sh").read_text()
 IMAGE = f"bash {PROJECT}/tests/lab/programs/gitea-rootless.sh"
 
 
-def start(folder: Path, variables: dict[str, str], image: str = IMAGE) -> str:
+def start(folder: Path, variables: dict[str, str], image: str = IMAGE, **more: str) -> str:
     """Run the module's entrypoint with `image` as the image's, and return app.ini."""
     environment = {"PATH": "/usr/bin:/bin", "HOME": str(folder), "GITEA_APP_INI": f"{folder}/app.ini"}
-    environment |= {f"GITEA__{name}": value for name, value in variables.items()}
+    environment |= {f"GITEA__{name}": value for name, value in variables.items()} | more
     script = SCRIPT.replace("/usr/local/bin/docker-entrypoint.sh", f"'{image}'")
     subprocess.run(["bash", "-c", script, "entrypoint", "true"], env=environment, check=True)
     return (folder / "app.ini").read_text()
@@ -36,6 +38,27 @@ def test_removed_variables_restore_the_defaults_of_the_image(tmp_path: Path) -> 
             "a.b.key": "token",
         }
     assert settings(start(tmp_path, {})) == {"server.start_ssh_server": "true"}
+
+
+@pytest.mark.parametrize(
+    ("in_dns", "edge", "given", "expected"),
+    [
+        ("git.example.org", "here", "192.0.2.1", "git.example.org"),
+        ("ssh.git.example.org", "elsewhere", "192.0.2.1", "ssh.git.example.org"),
+        ("none", "here", "192.0.2.1", "192.0.2.1"),
+        ("git.example.org", "here", "own.example.org", "own.example.org"),
+    ],
+)
+def test_ssh_host_leads_to_the_node(
+    tmp_path: Path, in_dns: str, edge: str, given: str, expected: str
+) -> None:
+    (tmp_path / "getent").write_text('#!/bin/sh\n[ "$2" = "$IN_DNS" ] && echo "192.0.2.1  STREAM $2"\n')
+    (tmp_path / "getent").chmod(0o755)
+    node = {"MESH_SITE": "git.example.org", "MESH_PUBLIC": "192.0.2.1", "MESH_NODE": "here"}
+    node |= {"MESH_EDGE": edge, "PATH": f"{tmp_path}:/usr/bin:/bin"}
+    for name in (in_dns, "none"):  # the second start is before DNS has followed a move
+        ini = start(tmp_path, {"server__SSH_DOMAIN": given}, IN_DNS=name, **node)
+        assert settings(ini)["server.ssh_domain"] == expected
 
 
 def test_existing_installation_keeps_its_own_settings(tmp_path: Path) -> None:

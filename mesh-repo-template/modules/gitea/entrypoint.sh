@@ -36,6 +36,26 @@ replace() {
     mv "$ini.new" "$1"
 }
 
+addresses() {
+    echo "$1"
+    timeout 5 getent ahosts "$1" | cut -d ' ' -f 1
+}
+
+# Print the host for SSH clone URLs. DNS must confirm a name, because it may lead to another node, a proxy or a CDN.
+ssh_host() {
+    local name names=("ssh.$MESH_SITE")
+    [ "$MESH_EDGE" != "$MESH_NODE" ] || names=("$MESH_SITE" "${names[@]}")
+    find_setting GITEA__server__SSH_DOMAIN
+    # Keep a confirmed name: after a move, Gitea starts before DNS changes.
+    for name in "${names[@]}"; do
+        if [ "${setting//[[:space:]]/}" = "SSH_DOMAIN=$name" ]; then echo "$name" && return; fi
+    done
+    for name in "${names[@]}"; do
+        if grep -qxFf <(addresses "$MESH_PUBLIC") <(addresses "$name"); then echo "$name" && return; fi
+    done
+    echo "$MESH_PUBLIC"
+}
+
 # Bash does not list variables that have a dot in their name.
 declare -A variables=()
 without_variables=()
@@ -71,5 +91,9 @@ for name in "${!variables[@]}"; do
     find_setting "$name"
     printf %s "$setting" | replace "$saved/$name"
 done
+
+if [[ -v MESH_PUBLIC && ${GITEA__server__SSH_DOMAIN-} == "$MESH_PUBLIC" ]]; then
+    GITEA__server__SSH_DOMAIN=$(ssh_host)
+fi
 
 exec $image_entrypoint "$@"

@@ -38,6 +38,11 @@ containers:
       GITEA__database__PASSWD__FILE: {file: '${database:password}'}
       GITEA__database__SSL_MODE: '${database:tls}'
       GITEA__server__ROOT_URL: '${web:url}'
+      # entrypoint.sh replaces SSH_DOMAIN with a name that survives a move, unless you set another value.
+      MESH_SITE: '${web:name}'
+      MESH_PUBLIC: '${machine:public}'
+      MESH_NODE: '${machine:address}'
+      MESH_EDGE: '${web:proxy}'
       GITEA__server__SSH_DOMAIN: '${machine:public}'
       GITEA__server__SSH_PORT: '${ssh:port}'
       GITEA__server__SSH_LISTEN_PORT: '2222'
