@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.workspace.arguments import check_node_exists, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
@@ -11,24 +13,28 @@ from gitmesh.app.workspace.data_notes import transfer_notes
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
+from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.wording import closest_match, first_and_more
+from gitmesh.core.plan.public_changes import public_changes
+from gitmesh.core.resolve.edge_certificates import certificate_providers
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
+from gitmesh.report.plan import describe_public_change
 
 
 def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:
     """Return the edit for `gitmesh move`. If `name` and `to` are both modules, it is a rename."""
     mesh = checkout.mesh
     if "@" in name or "@" in to:
-        return move_assignment(checkout, name, to)
+        return _move_service(checkout, name, to)
     nodes = {*mesh.nodes, *map(node_of, mesh.assignments)}
     if f"modules/{to}/module.yaml" in checkout.files or name in nodes - mesh.modules.keys():
         return rename_module(checkout, name, to)
     if to in mesh.nodes:
-        return move_assignment(checkout, name, to)
+        return _move_service(checkout, name, to)
     if to in mesh.modules:
         return rename_module(checkout, name, to)
     raise UsageError(
@@ -36,6 +42,26 @@ def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:
         f"to rename the module instead, first run: git mv modules/{name} modules/{to}",
         f"gitmesh move {name} {closest_match(to, mesh.nodes) or 'NODE'}",
     )
+
+
+def _move_service(checkout: Checkout, name: str, to: str) -> MeshEdit:
+    """Move an assignment, and with an edge its certificate's provider. Note the public changes first."""
+    edit = move_assignment(checkout, name, to)
+    after = checkout.with_files(edit.changes)
+    left = checkout.mesh.assignments.keys() - after.mesh.assignments.keys()
+    edge_nodes = {node_of(id_) for id_ in left if EDGE_SEAT in checkout.mesh.assignments[id_].holds}
+    target = to.rpartition("@")[2]
+    for provider in certificate_providers(after.mesh):
+        if provider.node in edge_nodes - {target}:
+            changes = {**edit.changes, **move_assignment(after, provider.id, target).changes}
+            edit = replace(
+                edit, changes=changes, notes=[*edit.notes, f"{provider.module} moves with the edge"]
+            )
+            after = checkout.with_files(changes)
+    (old, old_refusals), (new, new_refusals) = checkout.resolve(), after.resolve()
+    if old_refusals or new_refusals:
+        return edit
+    return replace(edit, notes=[*map(describe_public_change, public_changes(old, new)), *edit.notes])
 
 
 def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:

@@ -23,7 +23,7 @@ _CERTIFIABLE_NAME = re.compile(r"(\*\.)?([a-z0-9-]+\.)+[a-z0-9-]+")
 
 def certificate_source(reader: FieldReader, node: str) -> CertificateSource | None:
     """Return the certificate that is provided on `node`, if any."""
-    for provider in _providers(reader.mesh):
+    for provider in certificate_providers(reader.mesh):
         if provider.node != node:
             continue
         serves = reader.mesh.modules[provider.module].provides[EDGE_CERTIFICATE].serves
@@ -38,7 +38,7 @@ def certificate_source(reader: FieldReader, node: str) -> CertificateSource | No
 
 def check_edge_certificates(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse a certificate that could not be issued, or that no edge would serve."""
-    for provider in _providers(draft.mesh):
+    for provider in certificate_providers(draft.mesh):
         use = f"the module provides `{EDGE_CERTIFICATE}`"
         yield from draft.key_gate.check(KeyScope.PROVIDES, EDGE_CERTIFICATE, provider.id, use, provider.at)
         if problem := _edge_problem(draft.mesh, provider) or _source_problem(draft.reader, provider):
@@ -85,7 +85,7 @@ def _source_problem(reader: FieldReader, provider: Assignment) -> tuple[str, Fix
     return None
 
 
-def _providers(mesh: Mesh) -> list[Assignment]:
+def certificate_providers(mesh: Mesh) -> list[Assignment]:
     modules = {name for name, each in mesh.modules.items() if EDGE_CERTIFICATE in each.provides}
     return [each for each in mesh.assignments.values() if each.module in modules] if modules else []
 

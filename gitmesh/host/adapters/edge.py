@@ -287,6 +287,8 @@ def _error_message(body: Any) -> str:
 
 def _fix_hint(message: str) -> str:
     """Return a suffix with the fix for a known Caddy error, or ""."""
+    if "proxy_protocol" in message:
+        return "; this Caddy is too old to accept visitors from its previous node, so update its image"
     if found := _UNREADABLE_CERTIFICATE.search(message):
         return (
             f"; to get a new certificate, remove the folder {found[1]} under caddy/certificates in Caddy's "

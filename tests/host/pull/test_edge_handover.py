@@ -1,0 +1,66 @@
+"""The port guards and the relay on each node while the edge moves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock, create_autospec
+
+import pytest
+
+from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.relay import RELAY_PORT
+from gitmesh.fsops import RootDir
+from gitmesh.host.data.journal import TransferJournal, begin_journal, remove_journal
+from gitmesh.host.pull.guarded_specs import guarded_specs
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.steps.apply import _relay_ports
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
+from gitmesh.host.runtimes.port_guard import guard_files
+from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE
+from gitmesh.host.runtimes.units import ETC_UNITS, MeshOwner
+from tests.core.resolve.test_edge_move import NEW, OLD, edge_move
+from tests.core.resolve.test_routes import assignment
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Any]:
+    with RootDir(tmp_path) as root:
+        yield create_autospec(LocalNode, root=root)
+
+
+def declarations(name: str) -> list[Declaration]:
+    protected = {"assignments/athens/app.yaml": assignment({"allow": ["192.0.2.0/24"]})}
+    return [build_declarations(each)[name] for each in edge_move(protected)]
+
+
+def test_protected_service_admits_the_old_edge_until_the_handover(node: Any) -> None:
+    node.applied_declaration.return_value, after = declarations("athens")
+    node.applied_ids.return_value = ("app@athens",)
+    node.root.write(GUARD_SCRIPT, b"")
+    (transfer,) = after.transfers.values()
+    begin_journal(node.root, TransferJournal(transfer=transfer, started=0))
+    assert guarded_specs(node, after)["app@athens"].guards[0].sources == (NEW, OLD)
+    remove_journal(node.root, transfer.id)
+    assert guarded_specs(node, after)["app@athens"].guards[0].sources == (NEW,)
+
+
+def test_containers_of_the_old_node_cannot_use_the_relay_port(node: Any) -> None:
+    _, after = declarations("delphi")
+    script = guard_files(MeshOwner(after.mesh, after.name), guarded_specs(node, after), None)[GUARD_SCRIPT]
+    assert f"tcp dport {RELAY_PORT} ip daddr {NEW} reject" in script
+
+
+def test_relay_runs_only_while_the_edge_is_away(node: Any) -> None:
+    before, after = declarations("delphi")
+    node.applied_declaration.return_value = before
+    for applied, declared, relays in (
+        ({"caddy@delphi": Mock()}, after, False),
+        ({}, after, True),
+        ({}, before, False),
+    ):
+        node.state.applied.return_value.assignments = applied
+        assert not _relay_ports(node, Mock(), declared)
+        assert node.root.exists(f"{ETC_UNITS}/{RELAY_SERVICE}") == relays
