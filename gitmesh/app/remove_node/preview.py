@@ -19,8 +19,10 @@ from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import ProviderKind
 from gitmesh.core.model.transfer import Storage
+from gitmesh.core.plan.public_changes import PublicKind, public_changes
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
+from gitmesh.report.plan import describe_public_change
 from gitmesh.trust.documents import FRESH_REF
 
 
@@ -41,7 +43,7 @@ class RemovalPreview(Struct, kw_only=True):
     data: list[MovingData] = []
     left_behind: list[str] = []
     interruptions: list[str] = []
-    dns: list[str] = []
+    public: list[str] = []
     warnings: list[str] = []
     conflicts: list[str] = []
 
@@ -51,15 +53,17 @@ def preview_removal(removal: Removal) -> RemovalPreview:
     preview = RemovalPreview(
         services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
     )
-    if not removal.new:
+    preview.public += dns_changes(removal)
+    if not (removal.new and (removal.services or removal.roles)):
         return preview
-    preview.dns = dns_changes(removal)
     preview.conflicts += _node_conflicts(removal)
     if preview.conflicts:
         return preview
 
     after = removal.with_services_moved()
     preview.conflicts += _move_conflicts(removal, after)
+    changes = public_changes(removal.checkout.resolve()[0], after.resolve()[0])
+    preview.public += map(describe_public_change, changes)
     preview.interruptions += _interruptions(removal)
     preview.data += _measure_data(removal, after)
     preview.conflicts += _space_conflicts(removal, preview.data)
@@ -74,12 +78,13 @@ def preview_removal(removal: Removal) -> RemovalPreview:
 
 def dns_changes(removal: Removal) -> list[str]:
     """Return what must point to the new node before the old one is retired."""
-    start = removal.at_start().checkout
-    edge = find_holder(start, EDGE_SEAT)
-    if edge is None or edge.node != removal.old:
-        return []
-    new = removal.checkout.mesh.nodes[removal.new]
-    return [f"point the sites' names to {new.public or new.address}"]
+    now = removal.checkout.resolve()[0]
+    changes = public_changes(removal.at_start().checkout.resolve()[0], now)
+    lines = [describe_public_change(each) for each in changes if each.kind is not PublicKind.PORT]
+    edge = now.holders.get(EDGE_SEAT, "")
+    if not lines and removal.old in (now.record.of(edge).forwarded_by or ()):
+        return [f"{removal.old} will stop forwarding visitors, so DNS must point to {node_of(edge)}"]
+    return lines
 
 
 def _node_conflicts(removal: Removal) -> Iterator[str]:
@@ -99,9 +104,7 @@ def _node_conflicts(removal: Removal) -> Iterator[str]:
         each.name for each in mesh.nodes.values() if each.is_member and each.wireguard and not each.endpoint
     ]
     if old.endpoint and new.name in callers and len(callers) > 1:
-        yield (
-            f"{', '.join(callers)} cannot connect to each other; set `wireguard.endpoint` in nodes/{new.name}.yaml"
-        )
+        yield (f"{', '.join(callers)} cannot connect; set `wireguard.endpoint` in nodes/{new.name}.yaml")
 
 
 def _move_conflicts(removal: Removal, after: Checkout) -> Iterator[str]:
@@ -170,7 +173,7 @@ def _space_conflicts(removal: Removal, data: list[MovingData]) -> Iterator[str]:
         free[mount] = int(available)
     for mount, size in needed.items():
         if size > free[mount]:
-            yield f"{mount} on {removal.new} has {free[mount] // 10**6:,} MB free, but needs {size // 10**6:,} MB"
+            yield f"{mount} on {removal.new} needs {(size - free[mount]) // 10**6 + 1:,} MB more free space"
 
 
 def _target_conflicts(removal: Removal, after: Checkout, data: list[MovingData]) -> Iterator[str]:
@@ -198,7 +201,7 @@ def _git_conflicts(removal: Removal) -> Iterator[str]:
     checkout, new = removal.checkout, removal.new
     route, repo = route_in(checkout, new), bare_repo(checkout.mesh.name)
     if route.jump:
-        yield f"{new} can host git only if you reach it without {route.jump}; set `public` in nodes/{new}.yaml"
+        yield f"{new} needs direct SSH access to host git; set `public` in nodes/{new}.yaml"
         return
     for each in machine_conflicts(survey_first_node(route.host, checkout.mesh.name)):
         yield f"{new}: {each.problem}; {each.fix}"

@@ -32,6 +32,12 @@ from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import AgeKey, read_key
 from gitmesh.trust.sshsig import raw_key
 
+_DEPLOY = """\
+result=$(gitmesh deploy --format json) || { echo "$result"; exit 1; }
+echo "$result"; echo "$result" | grep -q '"held": null'
+"""
+"""Deploys main, and also fails if the controller only holds it back."""
+
 
 class RoleMove(Struct, frozen=True):
     """The move of the roles that the old node has in `removal`. Methods raise `CommandError`."""
@@ -91,7 +97,7 @@ class RoleMove(Struct, frozen=True):
             script = f"if gitmesh vault status; then exit; fi\n{recover.script}"
             steps.append(ShellStep(route, script, recover.stdin, recover.purpose))
         if CONTROLLER in removal.roles or GIT in removal.roles:
-            steps.append(ShellStep(route, "gitmesh deploy", purpose=f"Deploy from {removal.new}."))
+            steps.append(ShellStep(route, _DEPLOY, purpose=f"Deploy from {removal.new}."))
 
         git = GitHostMove(removal, self.on_step) if GIT in removal.roles else None
         if git:

@@ -1,6 +1,6 @@
 """The stages of `gitmesh node remove`. Each finds its work in main and the deployment, so a rerun resumes.
 
-Services move first, while the old node still has git and the controller and can therefore deploy a cancellation.
+Services move first, while the old node still has git and the controller and can deploy a cancellation.
 """
 
 from __future__ import annotations

@@ -59,7 +59,9 @@ class RemovalWaits(Struct, frozen=True):
 
         def behind(round_: Round) -> list[str]:
             status = round_.status
-            return [each.node for each in status.nodes if each.node in nodes and each.seq != status.seq]
+            return [
+                each.node for each in status.nodes if each.node in nodes and not each.has_accepted(status.seq)
+            ]
 
         def remaining(round_: Round) -> list[str]:
             return [

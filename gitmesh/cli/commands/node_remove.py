@@ -65,7 +65,8 @@ def remove_node(
     """Move everything off a node, and retire it.
 
     Copies the data of OLD's services while they run, and restarts them on the new node. Then moves git, the
-    controller and the vault, rotates secrets and uninstalls OLD, which keeps its data. An empty node needs no --to.
+    controller and the vault, rotates secrets and uninstalls OLD, which keeps its data.
+    An empty node needs no --to.
 
     Exits with 75 if it needs a merge, an approval or a DNS change. Services keep running meanwhile. Run the
     command again to continue, also after an interruption.
@@ -114,6 +115,10 @@ def remove_node(
             state, waiting = needed.state, needed
         except CommitRefusedError as error:
             exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing was pushed")
+        except BaseException:
+            for note in removal.notes:  # the next run does not repeat those of a completed stage
+                click.echo(safe(note), err=True)
+            raise
 
     steps = [*removal.notes, *([*waiting.steps, "then run this command again"] if waiting else [])]
     if form == "json":
@@ -133,7 +138,7 @@ def remove_node(
 
 def _describe(old: str, preview: RemovalPreview) -> Iterator[str]:
     sections = {
-        "Public changes": preview.dns,
+        "Public changes": preview.public,
         "Services and roles that move": [*preview.services, *preview.roles],
         "Data": [f"{each.name}: {each.size / 10**6:,.1f} MB in {each.source}" for each in preview.data],
         "Not copied": preview.left_behind,

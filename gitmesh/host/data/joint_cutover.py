@@ -48,7 +48,7 @@ def next_step(
 
 
 def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase, now: int) -> None:
-    """Raise `GroupNotReadyError` if `phase` is the stop or the commit, and another member is not due for it."""
+    """Raise `GroupNotReadyError` if `phase` is the stop or the commit, and another member is not due."""
     transfer = journal.transfer
     is_stop = phase is Phase.STOPPED and node == handover.stopping_node(transfer)
     is_commit = phase is Phase.COMMITTED and node == transfer.leader

@@ -1,0 +1,166 @@
+"""The stages of `gitmesh node remove` between folder nodes, with real git and rsync."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.remove_node.commits import OperatorNeededError, publish_stage, update_clone, write_mesh
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.format_versions import V0_4
+from gitmesh.core.model.refusal import Code
+from gitmesh.host.data.drivers import rsync
+from gitmesh.host.data.journal import VOLATILE
+from gitmesh.host.node.data_lock import data_lock, is_fenced
+from gitmesh.host.pull.pipeline import pull
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.test_json_schemas import validated_json
+from tests.host.data.test_transfers import NOTES
+from tests.real import require
+from tests.world import World, git
+
+pytestmark = [pytest.mark.real, pytest.mark.in_process_git, pytest.mark.rule("G8")]
+OLD, NEW = "delphi", "sparta"
+SERVICES = {"caddy", "notes", "page"}
+DATA = "var/lib/mesh/notes/data"
+PAGE = f"""\
+module: page
+requires:
+  http: {{host: port, listens: 80}}
+  web: {{module: route, port: http}}
+containers:
+  page:
+    image: docker.io/example/page:1@sha256:{"0" * 64}
+    publish: [http]
+"""
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    """A first server with the vault, the edge, a service with data, and a site without any."""
+    require(shutil.which("rsync") and not os.geteuid(), "this needs rsync and root")
+    world = World.begin(tmp_path, int(time.time()), (OLD, NEW))
+    for name in ("athens/gitea", "sparta/postgres"):
+        (world.mesh / f"assignments/{name}.yaml").unlink()
+    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.write("modules/notes/module.yaml", NOTES)
+    world.write("modules/page/module.yaml", PAGE)
+    world.write(f"assignments/{OLD}/notes.yaml", "{}\n")
+    world.write(f"assignments/{OLD}/page.yaml", "values: {web.name: page.example.org}\n")
+    world.commit_push()
+    assert not world.deploy().refusals
+    world.round()
+    (world.root(OLD) / DATA / "log").write_text("first")
+    yield world
+    for home in world.folder.glob(f"nodes/*/{VOLATILE}/*/rsync"):
+        rsync.stop_daemon(home)
+
+
+def removal(world: World) -> Removal:
+    return Removal.of(open_mesh(world.mesh).fetched(), OLD, NEW)
+
+
+def deploy(world: World, after: Checkout) -> None:
+    publish_stage(OperatorClone(world.mesh), "A stage", lambda: write_mesh(open_mesh(world.mesh), after))
+    assert not world.deploy(world.pass_time(1)).refusals
+
+
+def running_on(world: World, node: str) -> set[str]:
+    root = world.root(node)
+    installed = (each for each in SERVICES if any(root.glob(f"var/lib/gitmesh/files/{each}@{node}/*.json")))
+    return {each for each in installed if not is_fenced(root, f"{each}_{OLD}")}
+
+
+def run_rounds(world: World, count: int) -> None:
+    for _ in range(count):
+        world.round()
+        assert not running_on(world, OLD) & running_on(world, NEW)
+
+
+def test_nothing_stops_until_the_slowest_copy_is_complete(world: World) -> None:
+    deploy(world, removal(world).with_services_moved())
+    with data_lock(world.root(NEW), f"notes_{OLD}"):
+        run_rounds(world, 3)
+        assert running_on(world, OLD) == SERVICES
+    (world.root(OLD) / DATA / "log").write_text("last")
+
+    run_rounds(world, 4)
+    assert running_on(world, NEW) == SERVICES
+    assert (world.root(NEW) / DATA / "log").read_text() == "last"
+    world.deploy(world.pass_time(1))
+    assert not removal(world).checkout.record.transfers
+    assert removal(world).arrived == [f"{each}@{NEW}" for each in sorted(SERVICES)]
+
+
+def test_failed_final_copy_restarts_all_services_until_a_retry(world: World) -> None:
+    deploy(world, removal(world).with_services_moved())
+    run_rounds(world, 1)
+    world.pull(OLD)
+    world.pull(OLD)
+    assert not running_on(world, OLD)
+    next(world.root(OLD).glob("var/lib/gitmesh/transfers/*/parts/data/changes/files")).unlink()
+
+    run_rounds(world, 3)
+    assert running_on(world, OLD) == SERVICES
+    pull(world.installed(NEW), world.now, retry=True)
+    run_rounds(world, 4)
+    assert running_on(world, NEW) == SERVICES
+
+
+@pytest.mark.parametrize("has_switched", [False, True])
+def test_cancel_returns_the_services(world: World, has_switched: bool) -> None:
+    deploy(world, removal(world).with_services_moved())
+    world.pull(OLD)
+    if has_switched:
+        run_rounds(world, 4)
+        (world.root(NEW) / DATA / "log").write_text("moved")
+
+    deploy(world, removal(world).with_services_returned())
+    world.pull(OLD)
+    run_rounds(world, 5 if has_switched else 0)
+    assert running_on(world, OLD) == SERVICES and not removal(world).node.successor
+    assert (world.root(OLD) / DATA / "log").read_text() == ("moved" if has_switched else "first")
+
+
+def test_successor_cannot_take_the_vault_without_a_trust_root(world: World) -> None:
+    deploy(world, removal(world).with_services_moved())
+    _, refusals = removal(world).with_seats_moved().resolve()
+    assert [each.code for each in refusals] == [Code.SEAT_BREAK_GLASS]
+
+
+def test_missing_options_and_conflicts_change_nothing(world: World) -> None:
+    world.write(f"assignments/{NEW}/notes.yaml", "{}\n")
+    commit = world.commit_push()
+    command = ("node", "remove", OLD, "--repo", world.mesh, "--format", "json", "--yes")
+    for options in ((), ("--to", OLD), ("--to", NEW)):
+        assert gitmesh(*command, *options).exit_code == 2
+
+    planned = gitmesh(*command, "--to", NEW, "--dry-run")
+    (conflict,) = validated_json("node-remove", planned)["plan"]["conflicts"]
+    assert planned.exit_code == 3 and f"notes@{NEW}" in conflict
+    assert git(world.bare, "rev-parse", "main") == commit and not git(world.mesh, "status", "--porcelain")
+
+
+def test_stage_is_proposed_once_even_after_a_kill(world: World) -> None:
+    hook, clone = world.bare / "hooks/pre-receive", OperatorClone(world.mesh)
+    hook.write_text("#!/bin/sh\n! grep -q refs/heads/main || { echo protected branch; exit 1; }\n")
+    hook.chmod(0o755)
+
+    def write() -> None:
+        write_mesh(open_mesh(world.mesh), removal(world).with_services_moved())
+        world.edit(f"nodes/{NEW}.yaml", ["labels"], [f"run-{time.time_ns()}"])
+
+    write()
+    git(world.mesh, "config", "gitmesh.removal", "A stage")
+    for _ in range(2):
+        update_clone(clone)
+        with pytest.raises(OperatorNeededError):
+            publish_stage(clone, "A stage", write)
+    assert len(world.refs("refs/heads/a-stage-*")) == 1 and not clone.uncommitted()
