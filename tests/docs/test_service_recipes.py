@@ -213,6 +213,7 @@ def test_each_section_is_run() -> None:
         "Restore a tar archive of the first node",
         "Recover with plain restic",
         "Restore the first node",
+        "Recover git or the controller",
         "Replace a node",
     }
 

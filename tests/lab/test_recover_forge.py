@@ -1,4 +1,4 @@
-"""Lose a mesh's only node together with its forge. Both servers accept only a user with sudo."""
+"""Lose a mesh's forge, with or without its only node. Both servers accept only a user with sudo."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, run_on_lap
 pytestmark = [pytest.mark.system, pytest.mark.real]
 
 
-def test_new_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path) -> None:
+@pytest.mark.parametrize("host", [SECOND, SERVER], ids=["fresh", "surviving"])
+def test_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path, host: str) -> None:
     with backup_site(tmp_path / "machines", spares=()) as booted:
 
         def run(line: str) -> str:
@@ -33,15 +34,15 @@ def test_new_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path) -> None:
             run("gitmesh backup run && rm -rf ~/example")
 
         recover = (
-            f"gitmesh recover {STORAGE} admin@{booted.addresses[SECOND]} --storage-key {CREDENTIAL} --yes "
+            f"gitmesh recover {STORAGE} admin@{booted.addresses[host]} --storage-key {CREDENTIAL} --yes "
             "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
         )
-        running = run_on_laptop(booted, f"{recover} --lost origin", check=False)
-        assert running.status == 3 and f"admin@{booted.addresses[SERVER]}" in running.said, running.said
-        booted[SERVER].cut_power()
-
-        refused = run_on_laptop(booted, recover, check=False)
-        assert refused.status == 1 and "--lost origin" in refused.said, refused.said
+        if host != SERVER:
+            running = run_on_laptop(booted, f"{recover} --lost origin", check=False)
+            assert running.status == 3 and f"admin@{booted.addresses[SERVER]}" in running.said, running.said
+            booted[SERVER].cut_power()
+            refused = run_on_laptop(booted, recover, check=False)
+            assert refused.status == 1 and "--lost origin" in refused.said, refused.said
         run_on_laptop(booted, f"{recover} --lost origin")
-        assert booted.addresses[SECOND] in run("git remote get-url origin")
+        assert booted.addresses[host] in run("git remote get-url origin")
         run("gitmesh backup run --format json && gitmesh status --watch")

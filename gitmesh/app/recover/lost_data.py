@@ -33,10 +33,18 @@ class LostService(Struct, frozen=True, kw_only=True):
 
 
 def plan_lost_services(
-    checkout: Checkout, node: str, lost: Collection[str], newest_point: Callable[[str], Point | None]
+    checkout: Checkout,
+    node: str,
+    lost: Collection[str],
+    newest_point: Callable[[str], Point | None],
+    *,
+    is_intact: bool = False,
 ) -> Iterator[LostService]:
-    """Yield the affected assignments if `node` gets a new machine that takes over from the `lost` nodes."""
-    mesh, gone = checkout.mesh, {node, *lost}
+    """Yield the affected assignments if `node` takes over from the `lost` nodes.
+
+    Unless `node` is intact, it has a new machine and lost its own data too.
+    """
+    mesh, gone = checkout.mesh, set(lost) if is_intact else {node, *lost}
     taken = set(mesh.assignments)
     for id_, each in sorted(mesh.assignments.items()):
         target = f"{each.module}@{node}" if each.node in lost else id_

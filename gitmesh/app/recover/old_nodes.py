@@ -60,7 +60,10 @@ def is_gone(checkout: Checkout, name: str, new_host: str) -> bool:
         return False
     except CommandError:
         return True
-    raise RefusedError(f"{name} is still running at {route.host}\nshut that machine down permanently first")
+    fix = "shut that machine down permanently first"
+    if name == checkout.mesh.vault:
+        fix += "; if only git or the controller is lost, pass it as HOST instead"
+    raise RefusedError(f"{name} is still running at {route.host}\n{fix}")
 
 
 def reconnect_script(origin: str) -> str:

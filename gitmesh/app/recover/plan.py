@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from gitmesh import fsops
+from gitmesh import __version__, fsops
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
 from gitmesh.app.nodes.access import HERE
@@ -29,7 +29,7 @@ from gitmesh.app.nodes.preflight import (
     ssh_address,
     survey_first_node,
 )
-from gitmesh.app.nodes.shell_steps import StepCallback, run_steps
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
 from gitmesh.app.recover.old_nodes import is_gone
@@ -99,11 +99,19 @@ class RecoveryPlan(Struct, kw_only=True):
     unverified: tuple[str, ...] = ()
     """The lost nodes that may still run, because they rejected the login or no route to them works."""
     proxy_port: int | None = None
+    is_intact: bool = False
+    """Whether `host` is the vault's surviving machine, which keeps its data and its node and vault keys."""
+    old_controller_keys: tuple[str, ...] = ()
     done: list[str] = []
     commit: str = ""
     """The latest commit of this recovery, which leaves main when it is proposed."""
     proposal: str = ""
     """The pull request that the current stage waits for."""
+
+    @property
+    def gone(self) -> tuple[str, ...]:
+        """The nodes whose machines are lost."""
+        return self.lost if self.is_intact else (self.node, *self.lost)
 
     def save(self, folder: Path) -> None:
         fsops.write(folder / JOURNAL, msgspec.json.encode(self))
@@ -153,24 +161,34 @@ def prepare_recovery(
         raise UsageError(f"{options.folder} already exists\npass a new --folder")
     survey = survey_first_node(options.host, "")
     obstacles = [*machine_obstacles(survey), *machine_conflicts(survey)]
-    if any(map(survey.one, ("root", "keys", "data", "undone"))):
-        fix = "use a fresh machine; to continue a recovery, pass its --folder"
+    is_intact = survey.is_node() and bool(options.lost)
+    if is_intact and survey.release() != __version__:
+        fix = f"in an old clone: gitmesh node add {survey.one('node')} --on {options.host}"
+        obstacles.append(Obstacle(f"the node does not run gitmesh {__version__}", fix))
+    if not is_intact and any(map(survey.one, ("root", "keys", "data", "undone"))):
+        fix = (
+            "use a fresh machine, or the vault's node with --lost; to continue a recovery, pass its --folder"
+        )
         obstacles.append(Obstacle("the machine already has the keys or data of a mesh", fix))
     refuse_obstacles(obstacles)
-    run_steps(installation_steps(survey), on_step)
+    if not is_intact:
+        run_steps(installation_steps(survey), on_step)
     reader = BackupReader(storage, options.recovery_key, options.host)
     parent = options.folder.parent if options.folder else Path()
     with tempfile.TemporaryDirectory(prefix=".gitmesh-", dir=parent) as scratch:
         clone = Path(scratch, "clone").resolve()
         try:
             taken = reader.fetch_mesh(clone.with_name(BUNDLE), options.root_sha256, root_keys).issued
-            checkout = _clone_backup(clone, options.lost)
+            checkout = _clone_backup(clone, options.lost, is_intact=is_intact)
             if not set(map(raw_key, root_keys)) <= set(
                 map(raw_key, newest_root(checkout.files).root.roles.root.keys)
             ):
                 raise UsageError("--key is not a current root key of the mesh")
-            _check_ports(survey, checkout)
-            plan = _plan(options, checkout, reader, taken, ssh_address(survey))
+            if is_intact:
+                _check_runs_vault(survey, checkout)
+            else:
+                _check_ports(survey, checkout)
+            plan = _plan(options, checkout, reader, taken, ssh_address(survey), is_intact=is_intact)
         except (BackupError, SopsReadError) as error:
             raise CommandError(f"cannot read the backups from {options.host}: {error}") from None
         folder = options.folder or next(
@@ -179,6 +197,31 @@ def prepare_recovery(
         confirm(folder, plan)
         plan.save(clone)
         return clone.rename(folder).resolve(), plan
+
+
+def _check_runs_vault(survey: Survey, checkout: Checkout) -> None:
+    """Raise `RefusedError` unless the machine has the vault's keys. A replaced machine has only its name."""
+    vault = newest_root(checkout.files).root.roles.vault
+    print_keys = ShellStep(survey.host, "gitmesh vault keys --format json")
+    if survey.one("node") != vault.node or vault.sign not in print_keys.run():
+        raise RefusedError(
+            f"{survey.host} is a node, but does not have this mesh's vault\n"
+            f"pass the machine of {vault.node}, or a fresh machine if {vault.node} is lost"
+        )
+
+
+def _check_takeover(plan: RecoveryPlan, checkout: Checkout) -> None:
+    """Raise `RefusedError` if the vault's surviving node has no role to take over, or cannot host git."""
+    if not plan.is_controller:
+        raise RefusedError(
+            "git, the controller and the vault have all survived", "gitmesh node replace --help"
+        )
+    keys = checkout.mesh.nodes[plan.node].keys
+    if plan.hosts_git and not (keys and keys.git):
+        raise RefusedError(
+            f"{plan.node} has no SSH key for git, so it cannot use the built-in git host\n"
+            f"restore the repository elsewhere: {GUIDE}#recover-with-plain-restic"
+        )
 
 
 def _check_ports(survey: Survey, checkout: Checkout) -> None:
@@ -193,7 +236,7 @@ def _folder_names(mesh: str) -> Iterator[Path]:
     yield from (Path(f"{mesh}-{number}") for number in range(2, 1000))
 
 
-def _clone_backup(folder: Path, lost: Sequence[str]) -> Checkout:
+def _clone_backup(folder: Path, lost: Sequence[str], *, is_intact: bool = False) -> Checkout:
     """Clone the bundle beside `folder`. If the git host survived, also fetch its newer commits."""
     OperatorClone(folder.parent).git(
         "clone", "--quiet", "--origin=origin", "--branch=main", BUNDLE, folder.name
@@ -209,24 +252,34 @@ def _clone_backup(folder: Path, lost: Sequence[str]) -> Checkout:
     if _origin_name(checkout) in lost:
         if not clone.run_git("ls-remote", "--exit-code", "origin", "refs/heads/main").returncode:
             raise RefusedError(f"origin still has the repository\nomit --lost {_origin_name(checkout)}")
-    elif host not in (checkout.mesh.vault, *lost):
+    elif host not in lost and (is_intact or host != checkout.mesh.vault):
+        name = _origin_name(checkout) if host == checkout.mesh.vault else host
         try:
             clone.fast_forward()
         except CommandError as error:  # its suggested command needs this clone, which is discarded
             raise CommandError(
                 f"{error.message}\ncheck your access to the git host; if it is permanently lost, "
-                f"pass --lost {host} to host git on the new machine"
+                f"pass --lost {name} to restore git from the backup"
             ) from None
     return open_mesh(folder)
 
 
 def _plan(
-    options: RecoverOptions, checkout: Checkout, reader: BackupReader, taken: int, ssh: tuple[str, str]
+    options: RecoverOptions,
+    checkout: Checkout,
+    reader: BackupReader,
+    taken: int,
+    ssh: tuple[str, str],
+    *,
+    is_intact: bool = False,
 ) -> RecoveryPlan:
     mesh, node = checkout.mesh, newest_root(checkout.files).root.roles.vault.node
     origin, resolution = _origin_name(checkout), checkout.resolve()[0]
     lost = tuple(sorted(set(options.lost) - {node, origin}))
-    hosts_git = origin in options.lost or _git_node(checkout) in (node, *lost)
+    if is_intact and node in options.lost:
+        raise UsageError(f"{options.host} is {node}, so that node is not lost\nomit --lost {node}")
+    gone = lost if is_intact else (*lost, node)
+    hosts_git = origin in options.lost or _git_node(checkout) in gone
     active = {name: each.keys for name, each in mesh.nodes.items() if each.keys and each.state != "revoked"}
     survivors = tuple(sorted(active.keys() - {node, *lost}))
     for seat in (GIT, CONTROLLER) if hosts_git else ():
@@ -235,26 +288,27 @@ def _plan(
                 f"the new git host needs the seat `{seat}`, which cannot leave the active node {holder}\n"
                 f"shut it down and pass --lost {holder}, or see {GUIDE}#recover-with-plain-restic"
             )
-    if not (mesh.nodes[node].wireguard or options.address):
+    if not (is_intact or mesh.nodes[node].wireguard or options.address):
         raise UsageError(
             "the mesh uses your own private network\npass the new machine's address with --address"
         )
     for name in (*lost, node):
         check_node_exists(mesh, name)
-    unverified = tuple(name for name in (*lost, node) if not is_gone(checkout, name, options.host))
+    unverified = tuple(name for name in gone if not is_gone(checkout, name, options.host))
     store = read_files(checkout.folder / ".git", OperatorClone(checkout.folder).git("rev-parse", BACKUP))
     services = plan_lost_services(
         checkout,
         node,
         lost,
         lambda id_: choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent),
+        is_intact=is_intact,
     )
     added = []
     if hosts_git and CONTROLLER not in resolution.holders:  # a replaced node treats even new data as lost
         controller = f"gitmesh-controller@{node}"
         added.append(LostService(id=controller, target=controller, fresh=("home",)))
     keys = mesh.nodes[node].keys
-    return RecoveryPlan(
+    plan = RecoveryPlan(
         url=options.url,
         host=options.host,
         public=options.public or ssh[0],
@@ -264,14 +318,19 @@ def _plan(
         epoch=keys.epoch if keys else 0,
         taken=taken,
         hosts_git=hosts_git,
-        is_controller=hosts_git or node_of(resolution.holders.get(CONTROLLER, "")) in (node, *lost),
+        is_controller=hosts_git or node_of(resolution.holders.get(CONTROLLER, "")) in gone,
         lost=lost,
         survivors=survivors,
         services=(*services, *added),
         origin_name=origin,
         proxy_port=proxy_port(mesh),
         unverified=unverified,
+        is_intact=is_intact,
+        old_controller_keys=tuple(newest_root(checkout.files).root.roles.deployer.keys),
     )
+    if is_intact:
+        _check_takeover(plan, checkout)
+    return plan
 
 
 def _origin_name(checkout: Checkout) -> str:

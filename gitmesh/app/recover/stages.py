@@ -15,6 +15,7 @@ from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import warn
 from gitmesh.app.nodes import start_steps
 from gitmesh.app.nodes.await_restore import await_restore
+from gitmesh.app.nodes.controller_access import generate_forge_keys
 from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.nodes.remote_genesis import generate_remote_keys
@@ -38,9 +39,11 @@ from gitmesh.app.workspace.publish import push_main
 from gitmesh.app.workspace.pull_requests import propose_commits
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.remotes import KeyRole
 from gitmesh.core.model.wireguard import endpoint_at, port_of
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.installation import CONTROLLER_KEY, SSH_FILES
 from gitmesh.trust.documents import Root
 
 _TITLE = "Recover the mesh: "
@@ -61,6 +64,7 @@ class MeshRecovery(Struct, frozen=True):
         which keeps services from starting empty, but also ignores `fresh`.
         """
         for name, stage in {
+            "cleared": self._clear_old_roles,
             "git": self._restore_git,
             "roles": self._move_roles,
             "keys": self._replace_keys,
@@ -81,6 +85,19 @@ class MeshRecovery(Struct, frozen=True):
                 raise CommandError(f"main needs approval\nin {self.folder}, run: gitmesh approve")
         for each in (JOURNAL, SAVED_BUNDLE):
             fsops.remove(self.folder / each)
+
+    def _clear_old_roles(self) -> None:
+        """Remove what a surviving node has left from an earlier time as the controller or git host."""
+        if not self.plan.is_intact:
+            return
+        lines = [f"rm -f /{CONTROLLER_KEY}"]  # the lost machine may have had a copy
+        if self.plan.hosts_git:
+            repo = self.plan.machine(self._open()).repo
+            lines.append(f"rm -f /{SSH_FILES[KeyRole.CONTROLLER]}")  # it offers only the forge's key
+            lines.append(f"test ! -e {repo} || mv {repo} {repo}.replaced-$(date +%s)")
+        self._run(
+            ShellStep(self.plan.host, "\n".join(lines), purpose=f"Prepare {self.plan.node} for its roles.")
+        )
 
     def _restore_git(self) -> None:
         if not self.plan.hosts_git:
@@ -109,16 +126,17 @@ class MeshRecovery(Struct, frozen=True):
             after = take_seat(after, CONTROLLER, plan.node).after()
         if plan.hosts_git:
             after = host_git(after, plan.machine(after))
-        elif (holder := find_holder(after, GIT)) and holder.node in (plan.node, *plan.lost):
+        elif (holder := find_holder(after, GIT)) and holder.node in plan.gone:
             after = after.with_files({holder.at.file: None})  # the forge has replaced its repository
+        if plan.is_intact and after.mesh.forge and after.mesh.forge.host_keys:
+            after = after.with_files(generate_forge_keys(after, plan.node, plan.host))
         write_changes(checkout, checkout.differing({**dict.fromkeys(checkout.files), **after.files}))
 
     def _replace_keys(self) -> None:
         plan, checkout = self.plan, self._open()
-        self._announce(
-            "Generate new keys for the node, the vault and the controller, and sign the trust root."
-        )
-        if not self._has_new_keys(checkout):
+        owners = "the controller" if plan.is_intact else "the node, the vault and the controller"
+        self._announce(f"Generate new keys for {owners}, and sign the trust root.")
+        if not (plan.is_intact or self._has_new_keys(checkout)):
             node = checkout.mesh.nodes[plan.node]
             entries: dict[str, Json] = {"public": plan.public, "address": plan.address or node.address}
             if node.wireguard:
@@ -130,7 +148,7 @@ class MeshRecovery(Struct, frozen=True):
             return with_role_keys(root, vault, controller if plan.is_controller else None)
 
         checkout = self._open()
-        if (pending := load_root_chain(checkout).pending) and pending.root.roles.vault.sign != vault.sign:
+        if (pending := load_root_chain(checkout).pending) and edit(pending.root) != pending.root:
             warn(
                 f"warning: dropped the unfinished trust change in {pending.path}, to avoid signing it unseen"
             )
@@ -141,7 +159,8 @@ class MeshRecovery(Struct, frozen=True):
             raise CommandError(
                 f"the trust root needs more signatures\nin {self.folder}, run: gitmesh trust sign --key FILE"
             )
-        reencrypt_storage_credential(self._open(), self.options.recovery_key)
+        if not plan.is_intact:
+            reencrypt_storage_credential(self._open(), self.options.recovery_key)
 
     def _push_keys(self) -> None:
         clone = OperatorClone(self.folder)
@@ -151,17 +170,20 @@ class MeshRecovery(Struct, frozen=True):
                 raise CommandError(self.plan.proposal)
         elif not self._has_new_keys(self._open()):  # an earlier run stopped while proposing them
             clone.git("merge", "--quiet", "--no-edit", self.plan.commit)
-        self._push(f"replace {self.plan.node}")
+        self._push(f"replace {', '.join(self.plan.gone) or 'the git host'}")
 
     def _restore_vault(self) -> None:
         plan, checkout = self.plan, self._open()
         if plan.hosts_git:
             first = plan.machine(checkout)
+            if plan.is_intact:
+                self._run(ShellStep(plan.host, reconnect_script(first.origin)))
             self._run(start_steps.authorize_node_step(first), start_steps.loopback_step(first))
         for node in (plan.node, *plan.lost):
             for line in update_node_keys(self.folder, node):
                 warn(line)
-        self._run(start_steps.recover_vault_step(plan.host, self.options.recovery_key))
+        if not plan.is_intact:
+            self._run(start_steps.recover_vault_step(plan.host, self.options.recovery_key))
         if plan.hosts_git:
             self._run(ShellStep(plan.host, "gitmesh deploy --restored", purpose="Deploy the new keys."))
 
@@ -173,8 +195,10 @@ class MeshRecovery(Struct, frozen=True):
             approve = f"gitmesh approve{' --restored' * self.plan.hosts_git} --key FILE"
             fix = "gitmesh status" if newest_root(checkout.files).root.roles.merges else approve
             raise CommandError(f"the new keys are not deployed yet\nin {self.folder}, run: {fix}")
-        if self.plan.hosts_git:
-            self._run(start_steps.deploy_on_push_step(self.plan.machine(checkout)))
+        first, git = self.plan.machine(checkout), find_holder(checkout, GIT)
+        kept_git = git is not None and git.node == first.node and checkout.mesh.origin.endswith(first.repo)
+        if self.plan.hosts_git or kept_git:
+            self._run(start_steps.deploy_on_push_step(first))
         # The status command succeeds only once the node has accepted the deployment.
         self._run(ShellStep(self.plan.host, f"systemctl start {SERVICE} || true\ngitmesh vault status"))
 
@@ -221,6 +245,10 @@ class MeshRecovery(Struct, frozen=True):
             raise CommandError(self.plan.proposal)
 
     def _has_new_keys(self, checkout: Checkout) -> bool:
+        if self.plan.is_intact:
+            return (
+                tuple(newest_root(checkout.files).root.roles.deployer.keys) != self.plan.old_controller_keys
+            )
         keys = checkout.mesh.nodes[self.plan.node].keys
         return keys is not None and keys.epoch > self.plan.epoch
 

@@ -54,7 +54,7 @@ def _serve_restic(context: click.Context, _: click.Parameter, wanted: bool) -> N
     "--lost",
     metavar="NODE",
     multiple=True,
-    help="Another lost node, whose services move to HOST, or `origin` for a lost forge or other "
+    help="A lost node, whose services move to HOST, or `origin` for a lost forge or other "
     "external git host. Repeatable.",
 )
 @storage_key_option
@@ -100,6 +100,9 @@ def recover(
     URL is the location passed to `gitmesh backup enable`. HOST is a fresh Debian or Ubuntu machine, at any
     address, whose SSH user is root or has passwordless sudo. It replaces the vault's node. You do not
     need the old clone.
+
+    If only git or the controller is lost, pass the vault's running node as HOST, and name the loss with
+    --lost. That node takes over the lost roles and keeps its own data.
 
     Installs gitmesh, verifies the backup, lists the restore points and asks for confirmation. Then restores
     git and the vault under new keys, restores the applications that lost data, and reconnects other nodes.
@@ -159,7 +162,8 @@ def recover(
             json.dumps({"v": 1, "folder": str(folder), "node": plan.node, "points": points, "next": steps})
         )
     else:
-        click.echo("\n  ".join([f"\n{plan.node} now runs on {plan.public}. Next:", *map(safe, steps)]))
+        result = "has taken over" if plan.is_intact else f"now runs on {plan.public}"
+        click.echo("\n  ".join([f"\n{plan.node} {result}. Next:", *map(safe, steps)]))
 
 
 def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
@@ -167,7 +171,10 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
 
     yield ""
     yield f"Verified the mesh's backup of {in_utc(plan.taken)}. Its clone will be {folder}."
-    yield f"{plan.public} replaces {', '.join((plan.node, *plan.lost))}, whose old keys stop working."
+    if plan.gone:
+        yield f"{plan.public} replaces {', '.join(plan.gone)}, whose old keys stop working."
+    if plan.is_intact:
+        yield f"{plan.node} keeps its vault, and runs the controller with a new key."
     if plan.hosts_git:
         yield "It will host git and the controller. The repository returns to the time of the backup."
     for each in plan.services:
@@ -185,16 +192,18 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
 
 
 def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
-    yield f"point the DNS records of the lost machines to {plan.public}"
-    if plan.proxy_port:
+    if plan.gone:
+        yield f"point the DNS records of the lost machines to {plan.public}"
+    if plan.gone and plan.proxy_port:
         yield f"make your proxy forward to port {plan.proxy_port} of Caddy's node: see {proxy_setup.GUIDE}"
     yield f"cd {shlex.quote(str(folder))} && gitmesh status"
     for node in plan.lost:
         yield f"gitmesh node revoke {node} --sync  # status fails until its secrets rotate"
-    yield (
-        f"gitmesh backup enable {shlex.quote(plan.url)} --storage-key FILE  "
-        "# with a new credential, if a lost machine may have been stolen"
-    )
+    if plan.gone:
+        yield (
+            f"gitmesh backup enable {shlex.quote(plan.url)} --storage-key FILE  "
+            "# with a new credential, if a lost machine may have been stolen"
+        )
     for each in plan.services:
         module, _, node = each.target.partition("@")
         if each.stranded:

@@ -201,7 +201,7 @@ def test_yes_confirms_an_unverified_node_with_a_warning(
 
     monkeypatch.setattr("gitmesh.app.recover.plan.prepare_recovery", prepare)
     monkeypatch.setattr("gitmesh.app.recover.plan.is_gone", lambda *_: False)
-    monkeypatch.setattr("gitmesh.app.recover.plan.plan_lost_services", lambda *_: ())
+    monkeypatch.setattr("gitmesh.app.recover.plan.plan_lost_services", lambda *_, **__: ())
     monkeypatch.setattr("gitmesh.app.backup.storage.read_credential", lambda *_: Secret(""))
     git(world.mesh, "update-ref", BACKUP, "HEAD")
     unread = world.mesh / "mesh.yaml"

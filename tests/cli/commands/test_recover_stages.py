@@ -40,7 +40,7 @@ HOST = "root@new.invalid"
 
 @pytest.fixture
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    """A mesh on delphi. Of each remote script, only the gitmesh commands and the pull are run."""
+    """A mesh on delphi. Of each remote script, only gitmesh, the pull and key removals are run."""
     world = World.begin(tmp_path / "world", int(time.time()), enrolled=("delphi",))
     root = world.root("delphi")
 
@@ -56,6 +56,8 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
         for line in script.splitlines():
             if line.startswith("gitmesh "):
                 output += command(shlex.split(line))
+            elif line.startswith(f"rm -f {root}/"):
+                Path(line.split()[2]).unlink(missing_ok=True)
             elif line.startswith("systemctl start"):
                 world.pull("delphi", int(time.time()))
         return output
@@ -94,9 +96,14 @@ def options_for(world: World, *lost: str) -> RecoverOptions:
 def lose_node(world: World, *lost: str) -> None:
     shutil.rmtree(world.root("delphi"))
     world.root("delphi").mkdir()
+    plan_recovery(world, *lost)
+
+
+def plan_recovery(world: World, *lost: str, is_intact: bool = False) -> None:
     git(world.mesh, "fetch", "-q", "origin", f"+{BACKUP}:{BACKUP}")
     reader, checkout = BackupReader(BackupStorage(URL, Secret("")), Path()), open_mesh(world.mesh).fetched()
-    planning._plan(options_for(world, *lost), checkout, reader, 1, ("new.invalid", "22")).save(world.mesh)
+    ssh = ("new.invalid", "22")
+    planning._plan(options_for(world, *lost), checkout, reader, 1, ssh, is_intact=is_intact).save(world.mesh)
 
 
 def assign_seats(world: World, node: str, *seats: str) -> None:
@@ -152,6 +159,33 @@ def test_new_machine_takes_over_git_and_the_controller(mesh: World, lost: str) -
     holders = open_mesh(mesh.mesh).fetched().record.holders
     assert (holders[GIT], holders[CONTROLLER]) == ("gitmesh-git@delphi", "gitmesh-controller@delphi")
     mesh.pull("delphi", int(time.time()))
+    assert (mesh.root("delphi") / "var/lib/mesh/gitmesh-controller/home").is_dir()
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("seat", [CONTROLLER, GIT, None], ids=["controller", "git", "forge"])
+def test_surviving_vault_node_takes_over_and_keeps_its_data(mesh: World, seat: str | None) -> None:
+    generate_key(mesh.folder / "git")
+    public = " ".join((mesh.folder / "git.pub").read_text().split()[:2])
+    mesh.edit("nodes/delphi.yaml", ["keys", "git"], public)
+    mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
+    mesh.enrol("athens")
+    with pytest.raises(RefusedError):
+        plan_recovery(mesh, "athens", is_intact=True)
+    assign_seats(mesh, "athens" if seat == CONTROLLER else "delphi", CONTROLLER)
+    if seat == GIT:
+        assign_seats(mesh, "athens", GIT)
+    mesh.pull("delphi")
+    lost, before = "athens" if seat else "origin", mesh.trusted_root().roles
+
+    plan_recovery(mesh, lost, is_intact=True)
+    recover(mesh, lost)
+    mesh.pull("delphi", int(time.time()))
+
+    after, checkout = mesh.trusted_root().roles, open_mesh(mesh.mesh).fetched()
+    assert after.vault == before.vault and after.deployer.keys != before.deployer.keys
+    assert checkout.mesh.nodes["delphi"].keys.epoch == 1 and not declared(mesh, "delphi").transfers
+    assert checkout.record.holders[seat or GIT].endswith("@delphi")
     assert (mesh.root("delphi") / "var/lib/mesh/gitmesh-controller/home").is_dir()
 
 
