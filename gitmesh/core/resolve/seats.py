@@ -97,7 +97,6 @@ def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
             holder.at.child("holds", holder.holds.index(seat)),
             answers=(
                 _keep_seat_fix(mesh, holder, seat, before),
-                Fix(f"to replace `{node}`, undo this change and use `gitmesh node remove`"),
                 Fix(
                     f"if `{node}` is lost, set `state: revoked` in nodes/{node}.yaml, keep that file, and "
                     "follow the break-glass procedure",

@@ -34,7 +34,7 @@ PAGE = f"""\
 module: page
 requires:
   http: {{host: port, listens: 80}}
-  web: {{module: route, port: http}}
+  web: {{module: route, upstream: '${{http:address}}'}}
 containers:
   page:
     image: docker.io/example/page:1@sha256:{"0" * 64}
@@ -58,6 +58,7 @@ def world(tmp_path: Path) -> Iterator[World]:
     assert not world.deploy().refusals
     world.round()
     (world.root(OLD) / DATA / "log").write_text("first")
+    world.pull(OLD, world.pass_time(120))
     yield world
     for home in world.folder.glob(f"nodes/*/{VOLATILE}/*/rsync"):
         rsync.stop_daemon(home)
@@ -99,6 +100,7 @@ def test_nothing_stops_until_the_slowest_copy_is_complete(world: World) -> None:
     assert removal(world).arrived == [f"{each}@{NEW}" for each in sorted(SERVICES)]
 
 
+@pytest.mark.system
 def test_failed_final_copy_restarts_all_services_until_a_retry(world: World) -> None:
     deploy(world, removal(world).with_services_moved())
     run_rounds(world, 1)
@@ -114,7 +116,7 @@ def test_failed_final_copy_restarts_all_services_until_a_retry(world: World) -> 
     assert running_on(world, NEW) == SERVICES
 
 
-@pytest.mark.parametrize("has_switched", [False, True])
+@pytest.mark.parametrize("has_switched", [False, pytest.param(True, marks=pytest.mark.system)])
 def test_cancel_returns_the_services(world: World, has_switched: bool) -> None:
     deploy(world, removal(world).with_services_moved())
     world.pull(OLD)
