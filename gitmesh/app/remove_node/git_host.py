@@ -43,6 +43,10 @@ class GitHostMove:
         self._old_url = clone_origin_url(checkout.folder) or checkout.mesh.origin
         self._new_url = start_steps.remote_url(self.machine)
 
+    def is_complete(self) -> bool:
+        with self._history() as history:
+            return history.has_deployment(self._new_url) and not history.moved_to(self._old_url)
+
     def prepare(self) -> None:
         """Create the new repository with the same accounts and branches, while the old one is in use."""
         first, removal = self.machine, self._removal

@@ -19,7 +19,7 @@ from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.retirement import retire_node, shut_down_step
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.old_nodes import find_node, reconnect_script
-from gitmesh.app.recover.roles import GIT, VAULT, find_holder
+from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder
 from gitmesh.app.remove_node.commits import (
     SIGN_HINT,
     OperatorNeededError,
@@ -28,6 +28,7 @@ from gitmesh.app.remove_node.commits import (
     update_clone,
     write_mesh,
 )
+from gitmesh.app.remove_node.git_host import GitHostMove
 from gitmesh.app.remove_node.preview import RemovalPreview, dns_changes, preview_removal
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.role_move import RoleMove
@@ -141,8 +142,9 @@ class NodeRemoval(Struct, kw_only=True):
                 raise OperatorNeededError(RemovalState.AWAITS_SIGNATURES, SIGN_HINT)
             self.waits.require_approval()
             self._role_move(deployed).take_over()
-        elif start.roles == [VAULT]:  # the controller is elsewhere, and has not waited for this command
-            self._role_move(start).take_over()
+        elif CONTROLLER not in start.roles:  # a controller on another node has not waited for this command
+            if GIT not in start.roles or not GitHostMove(start, self.on_step).is_complete():
+                self._role_move(start).take_over()
 
         checkout = self._read().checkout
         if GIT in start.roles:
