@@ -143,7 +143,8 @@ class NodeRemoval(Struct, kw_only=True):
             self.waits.require_approval()
             self._role_move(deployed).take_over()
         elif CONTROLLER not in start.roles:  # a controller on another node has not waited for this command
-            if GIT not in start.roles or not GitHostMove(start, self.on_step).is_complete():
+            is_done = GIT in start.roles and GitHostMove(start, self.on_step).is_complete()
+            if not is_done:
                 self._role_move(start).take_over()
 
         checkout = self._read().checkout
