@@ -7,7 +7,7 @@ delay or abort steps of `core.data.handover`, whose guarantees still hold.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
@@ -25,7 +25,11 @@ _DUE_SECONDS = 90
 
 
 class GroupNotReadyError(NotYetError):
-    """Other members of the group cannot take the step yet."""
+    """Other members of the group cannot take the step yet. If `is_urgent`, services are down meanwhile."""
+
+    def __init__(self, message: str, *, is_urgent: bool) -> None:
+        super().__init__(message)
+        self.is_urgent = is_urgent
 
 
 def next_step(
@@ -56,14 +60,32 @@ def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase
         return
     save_state(root, _due_path(journal, phase), now)
 
-    lagging = []
-    for other in _open_members(root, journal):
+    others, lagging = _open_members(root, journal), []
+    for other in others:
         due = load_state(root, _due_path(other, phase), int) or 0
         is_due = now - due < _DUE_SECONDS and other.progress.phase is not Phase.ABORTED
         if not (is_due or has_reached(other.progress, phase)):
             lagging.append(other.transfer.assignment)
     if lagging:
-        raise GroupNotReadyError(f"waiting for the copy of {', '.join(lagging)}")
+        raise GroupNotReadyError(f"waiting for the copy of {', '.join(lagging)}", is_urgent=is_commit)
+
+    for other in others if is_stop else ():
+        is_earlier = _stop_order(other, [journal, *others]) < _stop_order(journal, others)
+        if is_earlier and not has_reached(other.progress, phase):
+            raise GroupNotReadyError(f"waiting for {other.transfer.writer} to stop", is_urgent=True)
+
+
+def is_starting(root: RootDir, node: str, healthy: Collection[str]) -> bool:
+    """Return whether a service has just arrived on the node with its group, and is not `healthy` yet."""
+    done = (each.transfer for each in load_journals(root).values() if each.progress.phase is Phase.DONE)
+    return any(each.group and each.leader == node and each.assignment not in healthy for each in done)
+
+
+def _stop_order(member: TransferJournal, group: list[TransferJournal]) -> int:
+    """Put the edge first and other providers last, so that running requests can finish."""
+    if any(f"{member.transfer.writer}/route" in each.routes for each in group):
+        return 0
+    return 2 if member.transfer.holds else 1
 
 
 def _open_members(root: RootDir, journal: TransferJournal) -> list[TransferJournal]:

@@ -48,3 +48,14 @@ def apply_lock(home: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def between_pulls(home: Path) -> Iterator[None]:
+    """Wait for a running pull and keep out the next. Several processes can do this at once."""
+    descriptor = os.open(home, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+        yield
+    finally:
+        os.close(descriptor)

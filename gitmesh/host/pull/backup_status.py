@@ -18,6 +18,7 @@ from gitmesh.host.backup.logins import reconcile_dump_logins
 from gitmesh.host.backup.points import retained_points
 from gitmesh.host.backup.restic import BackupCause
 from gitmesh.host.backup.state import BackupTask, is_backup_overdue
+from gitmesh.host.data.joint_cutover import is_starting
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.home import BACKUPS
@@ -66,7 +67,9 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
     next_task = min((at for job in jobs for at in job.due_times().values()), default=None)
     found.wake = node.now if running else next_task
     may_end_soon = any(node.now - job.state.last_run < _LONG_TASK_SECONDS for job in running)
-    if healthy is not None and not may_end_soon and startable_tasks(jobs, held, node.now):
+    # A moved service's first backup reads all its data, which would slow the start of the others.
+    may_start = healthy is not None and not is_starting(node.root, node.name, healthy)
+    if may_start and not may_end_soon and startable_tasks(jobs, held, node.now):
         if has_systemd(node.root.path):
             try:
                 start_worker(len(running))

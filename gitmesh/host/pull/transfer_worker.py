@@ -47,7 +47,7 @@ from gitmesh.host.fill.redact import without_secrets
 from gitmesh.host.node.data_lock import data_lock, is_fenced
 from gitmesh.host.node.disks import full_disks
 from gitmesh.host.node.enrolment import SERVICE
-from gitmesh.host.node.home import HOME, BusyError, apply_lock
+from gitmesh.host.node.home import HOME, BusyError, apply_lock, between_pulls
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.outbox import load_outbox, mailbox_ref
 from gitmesh.host.node.packages import install_package
@@ -178,7 +178,7 @@ class _TransferWorker:
             except joint_cutover.GroupNotReadyError as why:
                 self._note(str(why))
                 self._executor.record(error="")
-                delay = _CUT_OVER_POLL_SECONDS if self._own.phase is Phase.STAGED else _POLL_SECONDS
+                delay = _CUT_OVER_POLL_SECONDS if why.is_urgent else _POLL_SECONDS
             except (BusyError, NotYetError) as why:
                 self._note(str(why))
                 delay = _POLL_SECONDS
@@ -257,7 +257,7 @@ class _TransferWorker:
             relay.stage_late_changes(executor, remote)
         # Let a running pull finish before the stop, or it would delay the report of that stop.
         stops = phase is Phase.STOPPED and executor.journal.writers
-        with exclusive_lock(self._root.path / HOME) if stops else nullcontext():
+        with between_pulls(self._root.path / HOME) if stops else nullcontext():
             executor.enter(step, remote, self._clock())
         self._back_off = 0
         self._log(f"{executor.transfer.assignment}: transfer {self._id} is {phase}")
