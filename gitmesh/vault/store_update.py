@@ -447,7 +447,7 @@ class StoreUpdate:
         if last is not None and last.source == digest and self.versions.is_store_current(secret):
             return
         try:
-            value = self.handed.open(name, digest)
+            value = self._open_handed(secret, name, digest)
             problem = value_problem(approved.schema, value)
             if problem is not None:
                 problem = f"{problem}; {hand_again_hint(name)}"
@@ -469,6 +469,19 @@ class StoreUpdate:
             self._add_value(secret, approved, entries, value=value, source=digest)
             self.handed.record_source(secret, digest)
             self.contents.actions.append(f"the vault stored the supplied value of {secret}")
+
+    def _open_handed(self, secret: str, name: str, digest: str) -> Secret:
+        """Decrypt a handed file, or take the value that an earlier vault imported for another service."""
+        try:
+            return self.handed.open(name, digest)
+        except SopsReadError:
+            for other, spec in self._approved_secrets.secrets.items():
+                if other == secret or spec.handed != name:
+                    continue
+                for stored in self._store.read(node_of(spec.assignment)).get(other, {}).values():
+                    if stored.source == digest:
+                        return stored.value
+            raise
 
     def _accept_issued(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
         """Validate and add a value that the backend issued, or request one if a rotation is due."""

@@ -20,7 +20,6 @@ from gitmesh.app.recover.roles import (
     GIT,
     VAULT,
     host_git,
-    reencrypt_storage_credential,
     with_role_keys,
 )
 from gitmesh.app.remove_node.commits import write_mesh
@@ -117,8 +116,6 @@ class RoleMove(Struct, frozen=True):
             )
 
         change_root(open_mesh(folder), RootEdit(edit), self.signing)
-        if VAULT in removal.roles and (signed := open_mesh(folder)).mesh.vault == removal.new:
-            reencrypt_storage_credential(signed, self._checked_recovery_key())
 
     def _checked_recovery_key(self) -> Path:
         if self.recovery_key is None:

@@ -10,8 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
+from gitmesh.app.recover.roles import with_role_keys
 from gitmesh.app.remove_node.commits import OperatorNeededError, publish_stage, update_clone, write_mesh
 from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.vault import recover_store
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import V0_4
@@ -20,6 +23,9 @@ from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.journal import VOLATILE
 from gitmesh.host.node.data_lock import data_lock, is_fenced
 from gitmesh.host.pull.pipeline import pull
+from gitmesh.trust.documents import VaultRole
+from gitmesh.trust.secret import Secret
+from gitmesh.vault.handed_secrets import seal_handed
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.host.data.test_transfers import NOTES
@@ -167,3 +173,29 @@ def test_stage_is_proposed_once_even_after_a_kill(world: World) -> None:
         with pytest.raises(OperatorNeededError):
             publish_stage(clone, "A stage", write)
     assert len(world.refs("refs/heads/a-stage-*")) == 1 and not clone.uncommitted()
+
+
+def test_new_vault_gives_a_handed_secret_to_further_services(world: World) -> None:
+    module = NOTES.replace("requires:\n", "requires:\n  token: {operator: string, secret: true}\n")
+    world.write("modules/notes/module.yaml", module + "    files: {/run/token: '${token:value}'}\n")
+    world.write(f"assignments/{OLD}/notes.yaml", "values: {token: shared}\n")
+    recipients = (world.trusted_root().roles.vault.age, *world.trusted_root().recovery.age)
+    world.write("handed/shared.yaml", seal_handed("shared", Secret("a token"), recipients).decode())
+    world.commit_push()
+    assert not world.deploy().refusals
+    world.round()
+
+    root_key, recovery_key = (next(world.root(OLD).rglob(each)) for each in ("root.key", "recovery.age"))
+    keys = recover_store(world.root(NEW), recovery_key, None, None).keys
+    vault = VaultRole(keys.sign, keys.seal, keys.age, 1, NEW)
+    write_mesh(open_mesh(world.mesh), removal(world).with_seats_moved())
+    change_root(
+        open_mesh(world.mesh),
+        RootEdit(lambda root: with_role_keys(root, vault, None)),
+        RootSigning([root_key]),
+    )
+    world.write(f"assignments/{NEW}/notes.yaml", "values: {token: shared}\n")
+    world.commit_push()
+    assert not world.deploy().refusals
+    world.pull(NEW)
+    assert running_on(world, NEW) == {"notes"}
