@@ -176,7 +176,7 @@ def test_stage_is_proposed_once_even_after_a_kill(world: World) -> None:
 
 
 def test_new_vault_gives_a_handed_secret_to_further_services(world: World) -> None:
-    module = NOTES.replace("requires:\n", "requires:\n  token: {operator: string, secret: true}\n")
+    module = NOTES.replace("requires:\n", "requires:\n  token: {module: secret, source: operator}\n")
     world.write("modules/notes/module.yaml", module + "    files: {/run/token: '${token:value}'}\n")
     world.write(f"assignments/{OLD}/notes.yaml", "values: {token: shared}\n")
     recipients = (world.trusted_root().roles.vault.age, *world.trusted_root().recovery.age)
