@@ -4,22 +4,30 @@ from __future__ import annotations
 
 import socket
 from html.parser import HTMLParser
-from typing import Any
+from pathlib import Path
+from typing import Any, Protocol
 from unittest.mock import patch
 from urllib.parse import urljoin
 
 import requests
 
-from tests.apps.site import ADDRESS, Site
-from tests.lab.enclosure import in_network_of
+from tests.apps.site import ADDRESS
+from tests.lab.enclosure import Enclosure, in_network_of
+
+
+class Served(Protocol):
+    """The network that contains the sites, and the authority of their certificates."""
+
+    enclosure: Enclosure
+    authority: Path
 
 
 class Browser(requests.Session):
     """A session that resolves paths against `url` and verifies certificates with Caddy's authority."""
 
-    def __init__(self, site: Site, url: str) -> None:
+    def __init__(self, site: Served, url: str, address: str = ADDRESS) -> None:
         super().__init__()
-        self._site, self._url = site, url
+        self._site, self._url, self._address = site, url, address
         self.trust_env, self.verify = False, str(site.authority)
 
     def request(self, method: str, url: str, **options: Any) -> requests.Response:
@@ -38,7 +46,7 @@ class Browser(requests.Session):
 
     def _connect(self, address: tuple[str, int], timeout: float, **_: object) -> socket.socket:
         with in_network_of(self._site.enclosure.first):
-            return socket.create_connection((ADDRESS, address[1]), timeout)
+            return socket.create_connection((self._address, address[1]), timeout)
 
 
 def checked(response: requests.Response) -> requests.Response:

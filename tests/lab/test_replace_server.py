@@ -1,0 +1,303 @@
+"""Replace the first server with `gitmesh node remove` while a client writes, with and without a forge.
+
+The server has every role, sign-on, Gitea and its database. `GITMESH_REPLACE_MB` sets the size of Gitea's
+files. The tests share state and run in order.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from gitmesh.core.model.relay import RELAY_PORT
+from tests.apps.browser import Browser, checked
+from tests.apps.bundled import module_folder, select_images
+from tests.apps.sign_on import PASSWORD, USER, authenticate, post
+from tests.apps.wait import wait_until
+from tests.forge.gitea_server import SETUP_SCOPES, GiteaServer, running_gitea
+from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.enclosure import in_network_of
+from tests.lab.lab import Lab
+from tests.lab.machine import Machine
+from tests.lab.network import WORLD
+from tests.lab.registry import push_image
+from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, SITE, START, password_in, run_on_laptop
+from tests.lab.test_recover import CLIENT
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+MEGABYTES = int(os.environ.get("GITMESH_REPLACE_MB", "20"))
+SUCCESSOR, SIGN_ON, REPOSITORY = "corinth", "sso.example.org", "acme/mesh"
+FILES = "/var/lib/mesh/gitea/data/files"
+DIGEST = f"cd {FILES} && cat * | sha256sum"
+KEYS = "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
+_TRUST = '[containers]\nvolumes = ["/etc/authorities.crt:/etc/ssl/certs/ca-certificates.crt:ro"]\n'
+_PROBE = """\
+while sleep 0.5; do
+    curl -fs --max-time 5 "https://$1/api/healthz" | grep -q pass && date +%s.%N
+done > "/root/$1.up"
+"""
+
+
+class Scene:
+    """The machines, as the operator and visitors see them."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab, self.old, self.new = lab, lab[SERVER], lab[SUCCESSOR]
+        self.enclosure, self.authority = lab.network.enclosure, lab[LAPTOP].home / "authority.crt"
+        self.forge: GiteaServer | None = None
+        self.backed_up: set[str] = set()
+        """Writes that precede the restore point `point`."""
+        self.point = self.digest = ""
+
+    def run(self, line: str) -> str:
+        token = "export GITEA_TOKEN=$(cat forge-token); " if self.forge else ""
+        return run_on_laptop(self.lab, f"{token}cd example && {line}", within=1800).said
+
+    def query(self, line: str) -> dict[str, Any]:
+        """Return the JSON result of a command, which may also have stopped to wait for a person."""
+        self.run(f"{line} --format json > ~/result || [ $? = 75 ] || ! cat ~/result")
+        return json.loads((self.lab[LAPTOP].home / "result").read_text())
+
+    def merge(self, text: str) -> None:
+        """Merge the pull request whose URL is in `text`."""
+        assert self.forge
+        self.forge.merge(REPOSITORY, int(re.findall(r"/pulls/(\d+)", text)[0]), "squash")
+
+    def change(self, line: str) -> None:
+        """Run a command that changes the mesh, and wait until the change is deployed."""
+        if self.forge:
+            self.merge(self.run(f"{line} || [ $? = 75 ]"))
+            self.run("git pull -q && gitmesh sync")
+        else:
+            self.run(line)
+
+    def remove(self, options: str = "") -> str:
+        """Continue the removal, merge its pull requests, and return the result at which it stops."""
+        line = f"gitmesh node remove {self.old.name} --to {self.new.name} {KEYS} --yes --wait 20 {options}"
+        while (answer := self.query(line))["result"] == "awaits-merge":
+            assert self.query(line)["pull_request"] == answer["pull_request"]
+            self.acknowledged()  # the site is up during the review
+            self.merge(answer["pull_request"])
+        return answer["result"]
+
+    def point_dns_at(self, machine: Machine) -> None:
+        self.lab[LAPTOP].shell(
+            "systemctl stop dns; systemd-run --collect --unit=dns --service-type=forking dnsmasq "
+            "--conf-file=/dev/null --user=root --no-resolv --no-hosts --local=/#/ --local=/example.org/ "
+            f"--address=/example.org/{self.lab.addresses[machine.name]}"
+        )
+
+    def browser(self, site: str, through: Machine) -> Browser:
+        return Browser(self, f"https://{site}", self.lab.addresses[through.name])
+
+    def assert_signs_in(self, through: Machine) -> None:
+        browser = self.browser(SITE, through)
+        authenticate(browser, browser.get("/user/oauth2/sso"))
+        assert USER in checked(browser.get("/user/settings", allow_redirects=False)).text
+
+    def certificate(self, through: Machine) -> str:
+        connect = f"openssl s_client -connect {self.lab.addresses[through.name]}:443 -servername {SITE}"
+        return self.run(f"{connect} 2> /dev/null | openssl x509")
+
+    def next_lines(self, name: str) -> list[str]:
+        """Wait until a client's log on the laptop grows, and return all of its lines."""
+        log = self.lab[LAPTOP].home / name
+        wait_until(log.exists)
+        count = len(log.read_text().splitlines())
+        wait_until(lambda: len(log.read_text().splitlines()) > count + 1)
+        return log.read_text().splitlines()
+
+    def acknowledged(self) -> set[str]:
+        return set(self.next_lines("written"))
+
+    def stored(self) -> set[str]:
+        return set(self.run(f"{CLIENT} read {SITE}").split())
+
+    def points(self) -> set[str]:
+        sets = self.query("gitmesh backup list gitea")["sets"]
+        return {point["id"] for each in sets.values() for point in each["points"]}
+
+    @contextmanager
+    def printing_downtime(self, stage: str) -> Iterator[None]:
+        starts = {site: len(self.next_lines(f"{site}.up")) - 1 for site in (SITE, SIGN_ON)}
+        yield
+        for site, start in starts.items():
+            times = map(float, self.next_lines(f"{site}.up")[start:])
+            gaps = [round(later - earlier) for earlier, later in pairwise(times) if later - earlier > 3]
+            print(f"{stage}, {MEGABYTES} MB: {site} was down for {sum(gaps)} s {gaps}")
+
+
+def offer_sign_on(scene: Scene) -> None:
+    """Publish the provider's images, and let containers resolve and trust its site."""
+    lab, laptop = scene.lab, scene.lab[LAPTOP]
+    module = shutil.copytree(module_folder("sso"), laptop.home / "sso") / "module.yaml"
+    for reference, image in select_images("sso").items():
+        pushed = push_image(scene.enclosure, lab.folder, reference.partition("@")[0].partition("/")[2], image)
+        module.write_text(module.read_text().replace(reference, pushed))
+    laptop.run("mount", "--bind", "/root/sso", str(module_folder("sso")))
+    laptop.shell("echo 127.0.0.1 localhost > /etc/hosts")
+    scene.point_dns_at(scene.old)
+    for machine in lab.machines.values():
+        machine.write("etc/resolv.conf", f"nameserver {lab.addresses[LAPTOP]}\n")
+        machine.write("etc/authorities.crt", laptop.shell("cat ~/pebble.crt ~/authority.crt"))
+        machine.write("etc/containers/containers.conf.d/authorities.conf", _TRUST)
+
+
+def create_mesh(scene: Scene) -> None:
+    run_on_laptop(scene.lab, f"{START} --yes")
+    for module, file in (("sso", "sso-password"), ("gitea", "password")):
+        (scene.lab[LAPTOP].home / file).write_text(password_in(scene.run(f"gitmesh add {module} --yes")))
+    for name in (SECOND, SUCCESSOR):
+        scene.run(f"gitmesh node add {name} --on root@{scene.lab.addresses[name]} --yes")
+    scene.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0 && gitmesh sync")
+
+
+def create_user(scene: Scene) -> None:
+    admin = scene.browser(SIGN_ON, scene.old)
+    authenticate(admin, admin.get("/user/login"), "admin", scene.run("cat ~/sso-password"))
+    account = {"user_name": USER, "email": f"{USER}@example.org", "password": PASSWORD}
+    checked(post(admin, "/-/admin/users/new", login_type="0-0", **account))
+    scene.assert_signs_in(scene.old)
+
+
+def start_clients(scene: Scene) -> None:
+    (scene.lab[LAPTOP].home / "probe").write_text(_PROBE)
+    for site in (SITE, SIGN_ON):
+        scene.run(f"systemd-run -E CURL_CA_BUNDLE sh /root/probe {site}")
+    output = "-p StandardError=null -p StandardOutput=append:/root/written"
+    scene.run(f"systemd-run -E SSL_CERT_FILE {output} {CLIENT} write {SITE}")
+
+
+def back_up_data(scene: Scene) -> None:
+    scene.run(
+        f"ssh root@{scene.lab.addresses[scene.old.name]} 'mkdir -p {FILES} && "
+        f"head -c {MEGABYTES}MB /dev/urandom | split -a 5 -b 500kB - {FILES}/'"
+    )
+    scene.digest, scene.backed_up = scene.old.shell(DIGEST), scene.acknowledged()
+    earlier = scene.points()
+    scene.run("gitmesh backup run gitea")
+    scene.point = (scene.points() - earlier).pop()
+
+
+def move_to_forge(scene: Scene, forge: GiteaServer) -> None:
+    scene.forge = forge
+    (scene.lab[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
+    scene.run(f"gitmesh forge setup {forge.url}/{REPOSITORY} --ssh-key ~/.ssh/id_ed25519.pub")
+    forge.api("PATCH", f"/repos/{REPOSITORY}/branch_protections/main", {"enable_status_check": False})
+
+
+@pytest.fixture(scope="module", params=["built-in", "forge"])
+def scene(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+    with backup_site(tmp_path_factory.mktemp("lab") / "machines", [SUCCESSOR]) as lab, ExitStack() as stack:
+        made = Scene(lab)
+        offer_sign_on(made)
+        create_mesh(made)
+        create_user(made)
+        if request.param == "forge":
+            stack.enter_context(in_network_of(made.enclosure.first))
+            move_to_forge(made, stack.enter_context(running_gitea(f"{WORLD}.1")))
+        start_clients(made)
+        back_up_data(made)
+        yield made
+
+
+def test_dry_run_lists_the_data_and_the_dns_change(scene: Scene) -> None:
+    state = "git ls-remote origin main && git status --short"
+    before = scene.run(state)
+    plan = scene.query(f"gitmesh node remove {scene.old.name} --to {scene.new.name} --dry-run")["plan"]
+    sizes = {each["source"].rpartition(":")[2]: each["size"] for each in plan["data"]}
+    assert sizes["/var/lib/mesh/gitea/data"] >= MEGABYTES * 10**6
+    assert any(scene.lab.addresses[scene.new.name] in each for each in plan["public"])
+    assert scene.run(state) == before
+
+
+def test_services_move_with_their_data_and_certificates(scene: Scene) -> None:
+    certificate = scene.certificate(scene.old)
+    with scene.printing_downtime("move"):
+        assert scene.remove() == "awaits-dns"
+    assert not scene.old.shell("podman ps --quiet")
+    assert scene.new.shell(DIGEST) == scene.digest
+    assert scene.certificate(scene.new) == scene.certificate(scene.old) == certificate
+    scene.assert_signs_in(scene.old)
+
+
+def test_old_server_forwards_after_a_reboot(scene: Scene) -> None:
+    scene.old.reboot()
+    scene.acknowledged()
+    assert scene.run(f"curl -sS -w '%{{redirect_url}}' http://{SITE}/") == f"https://{SITE}/"
+    assert not scene.old.shell("podman ps --quiet")
+
+
+def test_only_the_old_server_itself_reaches_the_relay_port(scene: Scene) -> None:
+    """Whoever reaches that port can claim any visitor's address."""
+    (address,) = re.findall(r"(?m)^address: (\S+)", scene.run(f"cat nodes/{scene.new.name}.yaml"))
+    image = re.findall(r"image: (\S+)", scene.run("cat modules/caddy/module.yaml"))[0]
+
+    def connects(machine: Machine, network: str, port: int) -> bool:
+        knock = ("busybox", "nc", "-w", "5", address, str(port), "-e", "id")
+        return not machine.run("podman", "run", "--rm", f"--net={network}", image, *knock, check=False).status
+
+    assert connects(scene.old, "host", RELAY_PORT)
+    for machine, network in ((scene.old, "bridge"), (scene.lab[SECOND], "host")):
+        assert connects(machine, network, 443)
+        assert not connects(machine, network, RELAY_PORT)
+
+
+def test_old_server_is_retired_after_the_dns_change(scene: Scene) -> None:
+    with scene.printing_downtime("retirement"):
+        scene.point_dns_at(scene.new)
+        assert scene.remove("--dns-changed") == "removed"
+    if scene.forge:
+        print(len(scene.forge.api("GET", f"/repos/{REPOSITORY}/pulls?state=all")), "pull requests")
+    assert not scene.new.shell("find /etc /root /run /srv -name root.key -o -name '*recovery.age'")
+
+
+def test_retired_server_starts_nothing_and_keeps_its_data(scene: Scene) -> None:
+    scene.old.reboot()
+    assert not scene.old.shell("systemctl list-units --no-legend 'gitmesh*' 'example.*'; podman ps --quiet")
+    assert not scene.lab[LAPTOP].reaches(scene.lab.addresses[scene.old.name], 443)
+    assert scene.old.shell(DIGEST) == scene.digest
+
+
+def test_writes_and_sign_in_outlast_the_old_server(scene: Scene) -> None:
+    scene.old.cut_power()
+    assert scene.acknowledged() <= scene.stored()
+    scene.assert_signs_in(scene.new)
+
+
+def test_new_controller_deploys(scene: Scene) -> None:
+    scene.change(f"gitmesh set gitea env.SERVER={scene.new.name} --sync")
+    assert f"SERVER={scene.new.name}" in scene.new.shell("podman exec example.gitea.gitea env").split()
+
+
+def test_new_vault_rotates_a_login(scene: Scene) -> None:
+    reveal = f"gitmesh reveal gitea@{scene.new.name}.database --now --stdout 2> /dev/null"
+    before = scene.run(reveal)
+    scene.change("gitmesh rotate gitea.database --yes --sync")
+    assert scene.run(reveal) != before
+    scene.acknowledged()
+
+
+def test_new_server_backs_up(scene: Scene) -> None:
+    earlier = scene.points()
+    scene.run("gitmesh backup run")
+    assert scene.points() > earlier
+
+
+def test_point_of_the_old_server_is_restored(scene: Scene) -> None:
+    latest = max(scene.acknowledged(), key=int)
+    scene.change(f"gitmesh restore gitea --at {scene.point} --yes")
+    scene.acknowledged()
+    stored = scene.stored()
+    assert stored >= scene.backed_up and latest not in stored
+    assert scene.new.shell(DIGEST) == scene.digest
+    scene.assert_signs_in(scene.new)
+    scene.run("gitmesh status --watch")
