@@ -199,3 +199,39 @@ def test_new_vault_gives_a_handed_secret_to_further_services(world: World) -> No
     assert not world.deploy().refusals
     world.pull(NEW)
     assert running_on(world, NEW) == {"notes"}
+
+
+@pytest.mark.system
+def test_cancel_restarts_stopped_services_once_the_new_node_is_revoked(world: World) -> None:
+    deploy(world, removal(world).with_services_moved())
+    for node in (OLD, NEW, OLD, OLD):
+        world.pull(node)
+    assert not running_on(world, OLD)
+
+    checkout = removal(world).checkout
+    deploy(
+        world,
+        checkout.with_files({f"nodes/{NEW}.yaml": checkout.files[f"nodes/{NEW}.yaml"] + b"state: revoked\n"}),
+    )
+    world.pull(OLD)
+    deploy(world, removal(world).with_services_returned())
+    world.pull(OLD)
+    assert running_on(world, OLD) == SERVICES
+    assert (world.root(OLD) / DATA / "log").read_text() == "first"
+
+
+@pytest.mark.system
+def test_offline_consumer_delays_the_switch_only_for_a_while(world: World) -> None:
+    world.enrol("athens")
+    world.write("assignments/athens/page.yaml", "values: {web.name: other.example.org}\n")
+    world.commit_push()
+    world.deploy()
+    deploy(world, removal(world).with_services_moved())
+    for node in (OLD, NEW, OLD, OLD):
+        world.pull(node)
+    assert running_on(world, OLD) == SERVICES
+
+    world.pass_time(400)
+    for node in (OLD, NEW) * 4:
+        world.pull(node)
+    assert running_on(world, NEW) == SERVICES
