@@ -78,3 +78,12 @@ def test_restores_multi_line_values_and_keeps_later_edits(tmp_path: Path) -> Non
     changed = 'APP_NAME = new\n[ui.meta]\n; KEY = """\nKEY  = """a\nb"""\nKEYS = 1\nLATER = 2'
     (tmp_path / "app.ini").write_text(changed)
     assert start(tmp_path, {}) == f"{old}LATER = 2\n"
+
+
+def test_wildcard_that_will_follow_the_edge_confirms_no_ssh_host(tmp_path: Path) -> None:
+    (tmp_path / "getent").write_text('#!/bin/sh\necho "192.0.2.1  STREAM $2"\n')
+    (tmp_path / "getent").chmod(0o755)
+    node = {"MESH_SITE": "git.example.org", "MESH_PUBLIC": "192.0.2.1", "MESH_NODE": "here"}
+    node |= {"MESH_EDGE": "elsewhere", "PATH": f"{tmp_path}:/usr/bin:/bin"}
+    ini = start(tmp_path, {"server__SSH_DOMAIN": "192.0.2.1"}, **node)
+    assert settings(ini)["server.ssh_domain"] == "192.0.2.1"

@@ -15,7 +15,7 @@ def build_relays(resolution: Resolution, node: str) -> tuple[RelaySpec, ...]:
     """Return the ports that `node` forwards to the edge."""
     mesh, edge = resolution.mesh, resolution.holders.get(EDGE_SEAT, "")
     entry = resolution.record.of(edge)
-    if node not in (entry.forwarded_by or ()):
+    if node not in (entry.forwarded_by or ()) or mesh.nodes[node_of(edge)].state == "revoked":
         return ()
     target = mesh.nodes[node_of(edge)].address
     address = DUAL_STACK if mesh.nodes[node].ipv6 else "0.0.0.0"  # noqa: S104 - public ports

@@ -22,6 +22,8 @@ from gitmesh.host.node.data_lock import is_fenced
 
 _DUE_SECONDS = 90
 """How long a member counts as able to take its step. Without systemd, it checks only once per pull."""
+_START_SECONDS = 600
+"""How long a member counts as starting, so that a broken one does not suspend the node's backups."""
 
 
 class GroupNotReadyError(NotYetError):
@@ -37,18 +39,22 @@ def next_step(
 ) -> Enter | AwaitPeers:
     """Return the next step of a member, which gives up if another member has."""
     transfer, own = journal.transfer, journal.progress
-    if node == transfer.leader and own.phase not in OUTCOMES and handover.may_give_up(transfer, node, own):
+    may_abort = own.phase not in OUTCOMES and handover.may_give_up(transfer, node, own)
+    if node == transfer.leader and may_abort and not _has_begun(root, journal, Phase.COMMITTED):
         for other in _open_members(root, journal):
-            if other.progress.phase is Phase.ABORTED and other.progress.attempt >= own.attempt:
+            # A retry restarts the members one by one, before any of them stops.
+            is_current = other.progress.attempt >= own.attempt or has_reached(own, Phase.STOPPED)
+            if other.progress.phase is Phase.ABORTED and is_current:
                 return Enter(Phase.ABORTED, f"it moves with {other.transfer.assignment}, which failed")
 
-    # A node that is switched off has no use for the old addresses, and must not hold up a whole server.
-    if now - journal.started > handover.SILENT_SECONDS:
-        present = {node, *peers, *transfer.data_nodes}
-        transfer = replace(
-            transfer, nodes={name: each for name, each in transfer.nodes.items() if name in present}
-        )
-    return handover.next_step(transfer, node, own, peers, now)
+    needed = set(transfer.nodes)
+    if _has_begun(root, journal, Phase.STOPPED):  # services are down, and every follower had its turn
+        needed = transfer.data_nodes
+    elif now - journal.started > handover.SILENT_SECONDS:
+        # A node that is switched off has no use for the old addresses, and must not hold up a whole server.
+        needed = {*peers, *transfer.data_nodes}
+    nodes = {name: each for name, each in transfer.nodes.items() if name in needed}
+    return handover.next_step(replace(transfer, nodes=nodes), node, own, peers, now)
 
 
 def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase, now: int) -> None:
@@ -59,6 +65,8 @@ def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase
     if not (is_commit or (is_stop and not is_fenced(root.path, transfer.as_))):
         return
     save_state(root, _due_path(journal, phase), now)
+    if is_commit and _has_begun(root, journal, phase):
+        return
 
     others, lagging = _open_members(root, journal), []
     for other in others:
@@ -75,10 +83,20 @@ def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase
             raise GroupNotReadyError(f"waiting for {other.transfer.writer} to stop", is_urgent=True)
 
 
-def is_starting(root: RootDir, node: str, healthy: Collection[str]) -> bool:
+def is_starting(root: RootDir, healthy: Collection[str], now: int) -> bool:
     """Return whether a service has just arrived on the node with its group, and is not `healthy` yet."""
-    done = (each.transfer for each in load_journals(root).values() if each.progress.phase is Phase.DONE)
-    return any(each.group and each.leader == node and each.assignment not in healthy for each in done)
+    for journal in load_journals(root).values():
+        if journal.progress.phase is Phase.DONE and journal.transfer.assignment not in healthy:
+            committed = load_state(root, _due_path(journal, Phase.COMMITTED), int)
+            if committed is not None and now - committed < _START_SECONDS:
+                return True
+    return False
+
+
+def _has_begun(root: RootDir, journal: TransferJournal, phase: Phase) -> bool:
+    """Return whether another member has reached `phase` on this node."""
+    others = (each for id_, each in load_journals(root).items() if id_ in journal.transfer.group)
+    return any(has_reached(each.progress, phase) for each in others)
 
 
 def _stop_order(member: TransferJournal, group: list[TransferJournal]) -> int:

@@ -178,7 +178,7 @@ class _TransferWorker:
             except joint_cutover.GroupNotReadyError as why:
                 self._note(str(why))
                 self._executor.record(error="")
-                delay = _CUT_OVER_POLL_SECONDS if why.is_urgent else _POLL_SECONDS
+                delay = self._quick_poll() if why.is_urgent else _POLL_SECONDS
             except (BusyError, NotYetError) as why:
                 self._note(str(why))
                 delay = _POLL_SECONDS
@@ -334,9 +334,12 @@ class _TransferWorker:
         self._executor.record(error=f"{', '.join(absent)} is paused or not reporting" * bool(absent))
         everyone = (self._own, *(self._peers.get(each) for each in step.nodes), *self._peers.values())
         if not absent and all(has_reached(each, Phase.READY) for each in everyone):
-            self._quick_polls += 1
-            return _CUT_OVER_POLL_SECONDS if self._quick_polls < _MAX_QUICK_POLLS else _POLL_SECONDS
+            return self._quick_poll()
         return _STUCK_POLL_SECONDS if any(each and each.error for each in everyone) else _POLL_SECONDS
+
+    def _quick_poll(self) -> float:
+        self._quick_polls += 1
+        return _CUT_OVER_POLL_SECONDS if self._quick_polls < _MAX_QUICK_POLLS else _POLL_SECONDS
 
     def _fail(self, error: Exception) -> float:
         """Abort a failed rehearsal, a restore without space or an undecided cut-over. Retry other steps."""

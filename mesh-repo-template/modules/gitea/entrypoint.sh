@@ -41,6 +41,10 @@ addresses() {
     timeout 5 getent ahosts "$1" | cut -d ' ' -f 1
 }
 
+leads_here() {
+    grep -qxFf <(addresses "$MESH_PUBLIC") <(addresses "$1")
+}
+
 # Print the host for SSH clone URLs. DNS must confirm a name, because it may lead to another node, a proxy or a CDN.
 ssh_host() {
     local name names=("ssh.$MESH_SITE")
@@ -51,7 +55,9 @@ ssh_host() {
         if [ "${setting//[[:space:]]/}" = "SSH_DOMAIN=$name" ]; then echo "$name" && return; fi
     done
     for name in "${names[@]}"; do
-        if grep -qxFf <(addresses "$MESH_PUBLIC") <(addresses "$name"); then echo "$name" && return; fi
+        leads_here "$name" || continue
+        # A wildcard record leads here only until it follows an edge that has left.
+        if [ "$name" = "$MESH_SITE" ] || ! leads_here "not-$name"; then echo "$name" && return; fi
     done
     echo "$MESH_PUBLIC"
 }

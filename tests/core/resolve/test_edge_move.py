@@ -84,3 +84,10 @@ def test_public_port_keeps_its_number_if_free(port: int, expected: int) -> None:
     files["assignments/sparta/app.yaml"] = assignment({}, **{"as": "app_athens"})
     (change,) = plan_mesh(before, resolved({}, files, before.record)).public
     assert (change.old, change.new) == (f"athens.example.org:{port}", f"127.0.0.12:{expected}")
+
+
+def test_visitors_are_not_forwarded_to_a_revoked_node() -> None:
+    _, moved = edge_move({})
+    revoked = {"nodes/athens.yaml": enrolled()["nodes/athens.yaml"] + "state: revoked\n"}
+    later = resolved({}, enrolled() | MOVE | revoked, moved.record)
+    assert not build_declarations(later)["delphi"].relays
