@@ -15,8 +15,10 @@ from gitmesh.app.nodes.waker import START_DEPLOY, START_NEW_PULL, Waker
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.origin import using_ssh_options
+from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.node.enrolment import START_PULL, is_ssh, ssh_destination
 from gitmesh.report.causes import Cause, subject_node
 from gitmesh.report.overview import Overview
@@ -132,11 +134,20 @@ def _wake_nodes(poller: Poller, round_: Round, tags: _Tags, checkout: Checkout, 
         due = {node for each in waits for node in _nodes_of(each, status, checkout)}
         if not round_.causes:
             due.update(map(node_of, round_.leaving))
+        due -= _nodes_in_cut_over(status)
         for node, tag in tags.items():
             if node in round_.awaited:
                 poller.wake(node, START_NEW_PULL, tag)
             elif node in due or goal.needs_reports:
                 poller.wake(node, START_PULL, tag, 0 if node in due else _REPORT_REST_SECONDS)
+
+
+def _nodes_in_cut_over(status: MeshStatus) -> set[str]:
+    """Return the nodes on which a pull would only keep stopped services waiting for its lock."""
+    phases = {node.node: {*node.transfers.values()} - {*OUTCOMES} for node in status.nodes}
+    if any(each & {TransferPhase.PREPARING, TransferPhase.OFFERED} for each in phases.values()):
+        return set()
+    return {node for node, each in phases.items() if each}
 
 
 def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:

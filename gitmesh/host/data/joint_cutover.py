@@ -68,19 +68,14 @@ def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase
     if is_commit and _has_begun(root, journal, phase):
         return
 
-    others, lagging = _open_members(root, journal), []
-    for other in others:
+    lagging = []
+    for other in _open_members(root, journal):
         due = load_state(root, _due_path(other, phase), int) or 0
         is_due = now - due < _DUE_SECONDS and other.progress.phase is not Phase.ABORTED
         if not (is_due or has_reached(other.progress, phase)):
             lagging.append(other.transfer.assignment)
     if lagging:
         raise GroupNotReadyError(f"waiting for the copy of {', '.join(lagging)}", is_urgent=is_commit)
-
-    for other in others if is_stop else ():
-        is_earlier = _stop_order(other, [journal, *others]) < _stop_order(journal, others)
-        if is_earlier and not has_reached(other.progress, phase):
-            raise GroupNotReadyError(f"waiting for {other.transfer.writer} to stop", is_urgent=True)
 
 
 def is_starting(root: RootDir, healthy: Collection[str], now: int) -> bool:
@@ -97,13 +92,6 @@ def _has_begun(root: RootDir, journal: TransferJournal, phase: Phase) -> bool:
     """Return whether another member has reached `phase` on this node."""
     others = (each for id_, each in load_journals(root).items() if id_ in journal.transfer.group)
     return any(has_reached(each.progress, phase) for each in others)
-
-
-def _stop_order(member: TransferJournal, group: list[TransferJournal]) -> int:
-    """Put the edge first and other providers last, so that running requests can finish."""
-    if any(f"{member.transfer.writer}/route" in each.routes for each in group):
-        return 0
-    return 2 if member.transfer.holds else 1
 
 
 def _open_members(root: RootDir, journal: TransferJournal) -> list[TransferJournal]:

@@ -29,7 +29,7 @@ from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.backup import relay
 from gitmesh.host.backup.restore_space import check_restore
-from gitmesh.host.data import joint_cutover
+from gitmesh.host.data import joint_cutover, stop_order
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.drivers.base import (
     DownloadError,
@@ -258,6 +258,8 @@ class _TransferWorker:
         # Let a running pull finish before the stop, or it would delay the report of that stop.
         stops = phase is Phase.STOPPED and executor.journal.writers
         with between_pulls(self._root.path / HOME) if stops else nullcontext():
+            if stops and executor.transfer.group and has_systemd(self._root.path):
+                stop_order.await_turn(self._root, executor.journal)
             executor.enter(step, remote, self._clock())
         self._back_off = 0
         self._log(f"{executor.transfer.assignment}: transfer {self._id} is {phase}")

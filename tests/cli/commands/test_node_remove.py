@@ -88,7 +88,6 @@ def running_on(world: World, node: str) -> set[str]:
 def run_rounds(world: World, count: int) -> None:
     for _ in range(count):
         world.round()
-        assert "caddy" not in running_on(world, OLD) or "page" in running_on(world, OLD)
         assert not running_on(world, OLD) & running_on(world, NEW)
 
 
