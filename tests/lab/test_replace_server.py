@@ -151,6 +151,13 @@ def offer_sign_on(scene: Scene) -> None:
         machine.write("etc/containers/containers.conf.d/authorities.conf", _TRUST)
 
 
+def mount_data_disks(scene: Scene) -> None:
+    """Keep the data in the lab's folder, because the machines' other files share 4 GB of memory."""
+    for machine in (scene.old, scene.new):
+        machine.write("etc/fstab", "/root/disk /var/lib/mesh none bind\n")
+        machine.shell("mkdir /root/disk /var/lib/mesh && mount /var/lib/mesh")
+
+
 def create_mesh(scene: Scene) -> None:
     run_on_laptop(scene.lab, f"{START} --yes")
     for module, file in (("sso", "sso-password"), ("gitea", "password")):
@@ -199,6 +206,7 @@ def scene(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     with backup_site(tmp_path_factory.mktemp("lab") / "machines", [SUCCESSOR]) as lab, ExitStack() as stack:
         made = Scene(lab)
         offer_sign_on(made)
+        mount_data_disks(made)
         create_mesh(made)
         create_user(made)
         if request.param == "forge":
