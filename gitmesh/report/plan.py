@@ -57,6 +57,7 @@ _AVAILABILITY = {
 _PUBLIC_CHANGES = {
     PublicKind.DNS: "change the DNS records of {subject} from {old} to {new}",
     PublicKind.PORT: "clients of {subject} must connect to {new} instead of {old}",
+    PublicKind.LOCAL_PROXY: "{subject} needs a local proxy: set one up on {new}, then move DNS from {old}",
     PublicKind.PROXY: "the proxy in front of {subject} must reach it on {new} instead of {old}",
 }
 _NO_CHANGES = (OutlineItem("nothing changes"),)

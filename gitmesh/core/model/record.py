@@ -136,6 +136,8 @@ class AssignmentRecord(Struct, frozen=True):
     """The digests of the latest images of release jobs, in the order of their first deployment."""
     forwarded_by: tuple[str, ...] | None = None
     """The edge's former nodes that forward to it. Empty keeps their port, whose removal would restart it."""
+    former_ports: Mapping[str, Mapping[str, int]] | None = None
+    """By the node that the assignment last left, the public ports that could not keep their numbers."""
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""
@@ -171,6 +173,8 @@ class RecordedTransfer(Struct, frozen=True):
     spec: Transfer
     origins: Mapping[str, Orphan]
     targets: Mapping[str, Orphan]
+    forwarded_by: tuple[str, ...] | None = None
+    """The edge's `forwarded_by` before this move, which a cancellation restores."""
 
     @property
     def copies(self) -> tuple[Orphan, ...]:

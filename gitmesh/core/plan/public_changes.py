@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from gitmesh.core.model.behind_proxy import EDGE_SEAT, proxy_ranges
+from gitmesh.core.model.behind_proxy import EDGE_SEAT, is_on_loopback, proxy_ranges
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.resolver import Resolution
@@ -17,6 +17,7 @@ class PublicKind(StrEnum):
     DNS = "dns"
     PORT = "port"
     PROXY = "proxy"
+    LOCAL_PROXY = "local-proxy"
 
 
 class PublicChange(Struct, frozen=True, order=True):
@@ -38,6 +39,8 @@ def public_changes(old: Resolution, new: Resolution) -> tuple[PublicChange, ...]
             continue
         if before.contract.name == after.contract.name == "route":
             found.update(_route_changes(new, after, _host(old, before.by), _host(new, after.by)))
+            if node_of(before.by) == node_of(id_) == after.consumer.node != node_of(after.by):
+                found.update(_ports_left_behind(new, after))
         elif before.rule == after.rule == "public":
             old_port, new_port = before.fields["port"], after.fields["port"]
             if old_port == new_port and EDGE_SEAT in after.consumer.holds:
@@ -50,11 +53,25 @@ def public_changes(old: Resolution, new: Resolution) -> tuple[PublicChange, ...]
 def _route_changes(resolution: Resolution, route: Binding, old: str, new: str) -> list[PublicChange]:
     if old == new or "name" not in route.contract.asks:
         return []
-    if proxy_ranges(resolution.mesh, resolution.mesh.assignments[route.by]):
-        return [PublicChange(PublicKind.PROXY, route.by, old, new)]
+    if ranges := proxy_ranges(resolution.mesh, resolution.mesh.assignments[route.by]):
+        kind = PublicKind.LOCAL_PROXY if is_on_loopback(ranges) else PublicKind.PROXY
+        return [PublicChange(kind, route.by, old, new)]
     options = route_options(resolution.reader, route)
     names = (resolution.reader.ask(route, "name"), *options.get("aliases", ()), *options.get("redirects", ()))
     return [PublicChange(PublicKind.DNS, str(name), old, new) for name in names]
+
+
+def _ports_left_behind(resolution: Resolution, route: Binding) -> list[PublicChange]:
+    """Return a service's public ports, such as SSH, to which its site's name stops leading."""
+    if "name" not in route.contract.asks:
+        return []
+    site, changes = str(resolution.reader.ask(route, "name")), []
+    for (id_, name), binding in resolution.bindings.items():
+        if id_ == route.consumer.id and binding.rule == "public":
+            port = binding.fields["port"]
+            addresses = _join(site, port), _join(_host(resolution, id_), port)
+            changes.append(PublicChange(PublicKind.PORT, f"{id_}.{name}", *addresses))
+    return changes
 
 
 def _host(resolution: Resolution, id_: str) -> str:

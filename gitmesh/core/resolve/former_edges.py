@@ -21,10 +21,20 @@ def with_former_edges(mesh: Mesh, stored: Record, record: Record) -> Record:
     ):
         return record
     entry, known = record.of(edge), stored.of(previous).forwarded_by
+    left = {node_of(previous)}
+    for transfer in record.transfers_of(entry.as_):
+        if transfer.spec.id in stored.transfers:
+            continue
+        if undone := stored.transfers.get(transfer.spec.undoes):
+            # The edge has not reported its arrival, so DNS has had no reason to follow it.
+            left, known = set(), undone.forwarded_by
+        else:
+            started = {transfer.spec.id: replace(transfer, forwarded_by=known)}
+            record = replace(record, transfers={**record.transfers, **started})
     ports = {entry.ports.get(HTTP), None if mesh.behind_proxy else entry.ports.get(HTTPS)}
     occupied = {node_of(id_) for id_, each in record.assignments.items() if ports & {*each.ports.values()}}
     serving = {name for name, node in mesh.nodes.items() if node.state in ("active", "paused")}
-    nodes = {node_of(previous), *(known or ())} & (serving - occupied)
+    nodes = {*left, *(known or ())} & (serving - occupied)
     if not nodes and known is None:
         return record
     entry = replace(entry, forwarded_by=tuple(sorted(nodes)))

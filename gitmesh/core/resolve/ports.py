@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import place_fix
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Put, Refusal, RelatedPlace
@@ -20,7 +22,7 @@ class PortRequest(Struct, frozen=True):
     assignment: Assignment
     requirement: Requirement
     previous: int | None = None
-    """The number that a public port had on the node that the assignment is leaving."""
+    """The number that a moving public port had on this node before, or else on the node that it leaves."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -109,6 +111,25 @@ def _allocate_on_node(
             refusals.append(_ports_exhausted_refusal(node, each))
         else:
             given[each.key] = port
+
+
+def with_former_ports(
+    stored: Record, record: Record, wanted: Iterable[PortRequest], moves: Mapping[str, str]
+) -> Record:
+    """Return `record` with the numbers that moved ports have lost. `moves` maps old IDs to new ones."""
+    entries = dict(record.assignments)
+    for id_, entry in record.assignments.items():
+        if former := stored.of(id_).former_ports:
+            entries[id_] = replace(entry, former_ports=former)
+    lost: dict[str, dict[str, int]] = {}
+    for each in wanted:
+        id_, name = each.key
+        if each.previous is not None and each.previous != record.of(id_).ports.get(name):
+            lost.setdefault(id_, {})[name] = each.previous
+    for old, new in moves.items():
+        if new in lost and new in entries:
+            entries[new] = replace(entries[new], former_ports={node_of(old): lost[new]})
+    return replace(record, assignments=entries)
 
 
 def had_same_place(earlier: Mesh | None, assignment: Assignment, name: str) -> bool:

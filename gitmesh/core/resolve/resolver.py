@@ -67,7 +67,7 @@ from gitmesh.core.resolve.fixed_secrets import generation_settings
 from gitmesh.core.resolve.former_edges import with_former_edges
 from gitmesh.core.resolve.mass_removal import used_allowances
 from gitmesh.core.resolve.node_renames import check_renamed_nodes, renamed_nodes
-from gitmesh.core.resolve.ports import PortRequest, allocate_ports
+from gitmesh.core.resolve.ports import PortRequest, allocate_ports, with_former_ports
 from gitmesh.core.resolve.provider_changes import provider_change_refusals, provider_was_unassigned
 from gitmesh.core.resolve.registries import registry_credentials
 from gitmesh.core.resolve.release_images import with_release_images
@@ -134,7 +134,8 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     on_todays_nodes = apply_node_renames(mesh, record)
     # Older controllers allocate afresh, and operators must be able to reproduce their deploys.
     moved = {new: on_todays_nodes.of(old) for old, new in names.items() if can_read(formats, V0_4)}
-    ports, port_refusals = allocate_ports(mesh, renamed_record, _port_requests(demand, moved), earlier)
+    wanted_ports = _port_requests(demand, moved)
+    ports, port_refusals = allocate_ports(mesh, renamed_record, wanted_ports, earlier)
     local, local_refusals = _bind_locally(mesh, demand, ports, formats)
     bindings = local | provided
     secrets = _resolve_secrets(mesh, provided)
@@ -150,6 +151,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
     versioned = with_release_images(mesh, renamed_record, versioned)
+    versioned = with_former_ports(on_todays_nodes, versioned, wanted_ports, names)
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)
     versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
 
@@ -262,8 +264,10 @@ def _port_requests(demand: Demand, moved: Mapping[str, AssignmentRecord]) -> lis
     for each, requirements in demand.needed:
         for requirement in requirements:
             if requirement.kind is ProviderKind.HOST and requirement.contract == "port":
-                keeps_number = each.id in moved and requirement.asks.get("reach") == "public"
-                previous = moved[each.id].ports.get(requirement.name) if keeps_number else None
+                previous = None
+                if each.id in moved and requirement.asks.get("reach") == "public":
+                    former = (moved[each.id].former_ports or {}).get(each.node, {})
+                    previous = former.get(requirement.name) or moved[each.id].ports.get(requirement.name)
                 requests.append(PortRequest(each, requirement, previous))
     return requests
 

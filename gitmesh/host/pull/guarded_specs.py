@@ -11,12 +11,15 @@ from gitmesh.core.model.relay import RELAY_PORT
 from gitmesh.host.data.journal import load_journals
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
+from gitmesh.host.runtimes.relay_unit import installed_relays
 
 
 def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, AssignmentSpec]:
     """Return the declared assignments and those that still run here, open to the edge that serves them."""
     specs = dict(declaration.assignments)
-    new_edges = {each.target for each in declaration.relays}
+    # An edge that is moving back here believes this node until the handover, when the relay is removed.
+    relays = declaration.relays or installed_relays(node.root)
+    new_edges = {each.target for each in relays}
     unfinished = (each for each in load_journals(node.root).values() if not each.is_finished)
     held = {id_ for each in unfinished for id_ in each.transfer.holds}
     for id_ in node.applied_ids() if node.root.exists(GUARD_SCRIPT) else ():
@@ -30,7 +33,7 @@ def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, Assign
     if new_edges:
         # Containers share this node's address, so they could otherwise claim any client address.
         guards = [GuardSpec(each, RELAY_PORT) for each in new_edges]
-        for_proxy = (each for each in declaration.relays if each.sources and each.address != "127.0.0.1")
+        for_proxy = (each for each in relays if each.sources and each.address != "127.0.0.1")
         guards += (GuardSpec(declaration.address, each.port, each.sources) for each in for_proxy)
         specs[f"{MESH_MODULE}@{node.name}"] = AssignmentSpec(MESH_MODULE, guards=tuple(guards))
     return specs

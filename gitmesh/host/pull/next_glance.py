@@ -23,6 +23,7 @@ from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.send import Sender
 from gitmesh.host.pull.surroundings import Surroundings
 from gitmesh.host.runtimes.base import SECRETS, Runtime
+from gitmesh.host.runtimes.relay_unit import RELAY_RUNNING
 from gitmesh.trust.documents import RunState
 from gitmesh.trust.root import is_vault
 
@@ -37,7 +38,7 @@ def watched_files(node: LocalNode) -> WatchedFiles | None:
         directories = {directory.location for each in applied for directory in each.directories.values()}
         marked = (f"{each}/{MARKER}" for each in directories if can_have_marker(node.root, each))
         network = (f"/{each}" for each in wireguard.managed_files(node.root))
-        paths = sorted(directories.union(marked, network, *(each.files for each in applied)))
+        paths = sorted(directories.union(marked, network, [RELAY_RUNNING], *(each.files for each in applied)))
         return WatchedFiles.capture(node.root, (ETC, HOME, SECRETS), paths)
     except (OSError, DamagedStateError):
         return None

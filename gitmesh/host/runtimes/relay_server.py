@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import socket
 import sys
 import time
 from asyncio import StreamReader, StreamWriter
@@ -25,7 +27,14 @@ async def _serve(specs: list[Mapping[str, Any]]) -> None:
     for spec in specs:
         address = None if spec["address"] == "::" else spec["address"]  # None listens on both families
         servers.append(await asyncio.start_server(partial(_relay, spec), address, spec["port"], backlog=1024))
+    _notify_ready()
     await asyncio.gather(*(each.serve_forever() for each in servers))
+
+
+def _notify_ready() -> None:
+    if path := os.environ.get("NOTIFY_SOCKET"):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+            systemd.sendto(b"READY=1", "\0" + path[1:] if path.startswith("@") else path)
 
 
 async def _relay(spec: Mapping[str, Any], from_client: StreamReader, client: StreamWriter) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import decode, encode
@@ -18,6 +19,7 @@ from tests.core.resolve.test_routes import APP, assignment, base, resolved
 OLD, NEW = "127.0.0.13", "127.0.0.11"
 EDGE, DELPHI = "assignments/delphi/caddy.yaml", "nodes/delphi.yaml"
 MOVE = {EDGE: "", "assignments/athens/caddy.yaml": base()[EDGE] + "as: caddy_delphi\n"}
+PUBLIC_APP = {"modules/app/module.yaml": APP.replace("listens: 80", "listens: 80, reach: public")}
 
 
 def enrolled() -> dict[str, str]:
@@ -62,10 +64,9 @@ def test_retirement_ends_the_trust_without_restarting_the_edge() -> None:
 
 
 def test_only_the_front_proxy_is_forwarded() -> None:
-    before, after = edge_move({"mesh.yaml": base()["mesh.yaml"] + "behind-proxy: [127.0.0.1]\n"})
+    _, after = edge_move({"mesh.yaml": base()["mesh.yaml"] + "behind-proxy: [127.0.0.1]\n"})
     relay = RelaySpec("127.0.0.1", 8080, NEW, RELAY_PORT, sources=("127.0.0.1/32",))
     assert build_declarations(after)["delphi"].relays == (relay,)
-    assert [each.kind for each in plan_mesh(before, after).public] == [PublicKind.PROXY]
 
 
 def test_older_format_keeps_the_manual_move() -> None:
@@ -76,7 +77,7 @@ def test_older_format_keeps_the_manual_move() -> None:
 @pytest.mark.parametrize(("port", "expected"), [(31005, 31005), (31000, 31001)], ids=["free", "taken"])
 def test_public_port_keeps_its_number_if_free(port: int, expected: int) -> None:
     files = {
-        "modules/app/module.yaml": APP.replace("listens: 80", "listens: 80, reach: public"),
+        **PUBLIC_APP,
         "nodes/athens.yaml": base()["nodes/athens.yaml"].replace("31000", str(port)),
     }
     before = resolved({}, files)
@@ -91,3 +92,52 @@ def test_visitors_are_not_forwarded_to_a_revoked_node() -> None:
     revoked = {"nodes/athens.yaml": enrolled()["nodes/athens.yaml"] + "state: revoked\n"}
     later = resolved({}, enrolled() | MOVE | revoked, moved.record)
     assert not build_declarations(later)["delphi"].relays
+
+
+def test_cancelled_move_leaves_the_edge_as_it_was() -> None:
+    before, moving = edge_move({})
+    cancelled = build_declarations(resolved({}, enrolled(), decode(Record, encode(moving.record))))
+    running = build_declarations(before)["delphi"].assignments["caddy@delphi"]
+    assert cancelled["delphi"].assignments["caddy@delphi"].containers == running.containers
+    assert not cancelled["athens"].relays
+
+
+def test_cancelled_return_keeps_the_forwarding() -> None:
+    record = resolved({}, enrolled() | MOVE).record
+    edge = replace(record.of("caddy@athens"), forwarded_by=("delphi",))
+    record = replace(record, assignments={**record.assignments, "caddy@athens": edge})
+    returning = resolved({}, enrolled(), record)
+    assert returning.record.transfers
+    assert build_declarations(resolved({}, enrolled() | MOVE, returning.record))["delphi"].relays
+
+
+def test_renumbered_port_gets_its_number_back() -> None:
+    away = {
+        "assignments/athens/app.yaml": "",
+        "assignments/sparta/app.yaml": assignment({}, **{"as": "app_athens"}),
+    }
+    record = resolved({}, PUBLIC_APP).record
+    for files, node, port in ((away, "sparta", 31001), (away, "sparta", 31001), ({}, "athens", 31000)):
+        record = decode(Record, encode(resolved({}, PUBLIC_APP | files, record).record))
+        assert record.of(f"app@{node}").ports == {"http": port}
+
+
+def test_plan_names_a_port_that_its_site_name_leaves_behind() -> None:
+    together = resolved({}, PUBLIC_APP | MOVE)
+    apart = resolved({}, PUBLIC_APP, together.record)
+    _, change = plan_mesh(together, apart).public
+    assert (change.kind, change.old, change.new) == (
+        "port",
+        "app.example.org:31000",
+        "athens.example.org:31000",
+    )
+    assert [each.kind for each in plan_mesh(*edge_move(PUBLIC_APP)).public] == ["dns", "dns"]
+
+
+@pytest.mark.parametrize(("proxy", "kind"), [("127.0.0.1", "local-proxy"), ("192.0.2.1", "proxy")])
+def test_plan_says_whether_the_proxy_must_move_too(proxy: str, kind: str) -> None:
+    (change,) = plan_mesh(
+        *edge_move({"mesh.yaml": base()["mesh.yaml"] + f"behind-proxy: [{proxy}]\n"})
+    ).public
+    assert change.kind == kind
+    assert change.new in describe_public_change(change)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,16 +12,17 @@ from unittest.mock import Mock, create_autospec
 import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
-from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.relay import RELAY_PORT
+from gitmesh.core.model.declaration import Declaration, GuardSpec
+from gitmesh.core.model.relay import RELAY_PORT, RelaySpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.journal import TransferJournal, begin_journal, remove_journal
 from gitmesh.host.pull.guarded_specs import guarded_specs
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.next_glance import watched_files
 from gitmesh.host.pull.steps.apply import _relay_ports
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.port_guard import guard_files
-from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE
+from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE, install_relay, relay_command
 from gitmesh.host.runtimes.units import ETC_UNITS, MeshOwner
 from tests.core.resolve.test_edge_move import NEW, OLD, edge_move
 from tests.core.resolve.test_routes import assignment
@@ -64,3 +67,43 @@ def test_relay_runs_only_while_the_edge_is_away(node: Any) -> None:
         node.state.applied.return_value.assignments = applied
         assert not _relay_ports(node, Mock(), declared)
         assert node.root.exists(f"{ETC_UNITS}/{RELAY_SERVICE}") == relays
+
+
+def test_relay_port_stays_closed_until_the_edge_has_returned(node: Any) -> None:
+    returning, away = declarations("delphi")
+    for relays in (away.relays, ()):
+        install_relay(node.root, relays)
+        guards = [each for spec in guarded_specs(node, returning).values() for each in spec.guards]
+        assert (GuardSpec(NEW, RELAY_PORT) in guards) == bool(relays)
+
+
+def test_relay_is_started_only_once_it_listens(node: Any) -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as other,
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager,
+    ):
+        manager.bind("")
+        environment = {"NOTIFY_SOCKET": f"@{manager.getsockname()[1:].decode()}"}
+        relays = [RelaySpec("127.0.0.1", other.getsockname()[1], NEW, RELAY_PORT)]
+        install_relay(node.root, relays)
+        assert b"Type=notify" in node.root.read(f"{ETC_UNITS}/{RELAY_SERVICE}")
+        command = relay_command(node.root, relays)
+        assert subprocess.run(command, env=environment, check=False, timeout=30).returncode
+        with pytest.raises(BlockingIOError):
+            manager.recv(64, socket.MSG_DONTWAIT)
+        other.close()
+        manager.settimeout(30)
+        with subprocess.Popen(command, env=environment) as relay:
+            try:
+                assert manager.recv(64) == b"READY=1"
+            finally:
+                relay.terminate()
+
+
+def test_glance_notices_a_relay_that_has_stopped(node: Any) -> None:
+    node.state.applied.return_value.assignments = {}
+    directory = node.root.path / "run/gitmesh-relay"
+    directory.mkdir(parents=True)
+    running = watched_files(node)
+    directory.rmdir()
+    assert watched_files(node) != running
