@@ -14,6 +14,7 @@ from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.ids import node_of
 
 
 def retire_node(checkout: Checkout, name: str) -> MeshEdit:
@@ -30,6 +31,10 @@ def retire_node(checkout: Checkout, name: str) -> MeshEdit:
         raise RefusedError(
             f"`{name}` still runs {', '.join(remaining)}", f"gitmesh node remove {name} --to NODE"
         )
+    for id_, entry in sorted(checkout.record.assignments.items()):
+        sources = {*(each.node for each in entry.moving.values()), *map(node_of, entry.data_at.values())}
+        if name in sources:
+            raise RefusedError(f"`{name}` still has the data of {id_}; finish that move", "gitmesh status")
     if refusals := after.resolve()[1]:
         first = refusals[0]
         problem = f"`{name}` cannot be retired: {first.subject}: {first.message}"

@@ -24,6 +24,8 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.pull.follow_remotes import FOLLOWED
 from gitmesh.repo.git.transport import Access
 
+_UNANNOUNCED = f"/{HOME}/git-unannounced"
+"""Exists on the new node from the copy until the old repository has shown the move to the other nodes."""
 _AWAIT_PUSHES = """\
 for each in $(grep -lzxE '(git-)?receive-pack' /proc/[0-9]*/cmdline 2> /dev/null | cut -d/ -f3); do
   timeout 300 tail --pid=$each -s 0.2 -f /dev/null
@@ -40,12 +42,17 @@ class GitHostMove:
         self.machine = _new_machine(removal)
         self._removal, self._on_step, self._places = removal, on_step, holder.place
         self._old_route = route_in(checkout, removal.old)
-        self._old_url = clone_origin_url(checkout.folder) or checkout.mesh.origin
         self._new_url = start_steps.remote_url(self.machine)
+        self._clone_url = clone_origin_url(checkout.folder) or checkout.mesh.origin
+        # The old repository tells operators to switch their clones as soon as it is closed.
+        has_switched = self._clone_url in (self._new_url, self.machine.origin)
+        self._old_url = checkout.mesh.origin if has_switched else self._clone_url
 
     def is_complete(self) -> bool:
+        if _UNANNOUNCED in ShellStep(self.machine.host, f"ls {_UNANNOUNCED} 2> /dev/null || true").run():
+            return False
         with self._history() as history:
-            return history.has_deployment(self._new_url) and not history.moved_to(self._old_url)
+            return history.has_deployment(self._new_url) and not history.moved_to(self._clone_url)
 
     def prepare(self) -> None:
         """Create the new repository with the same accounts and branches, while the old one is in use."""
@@ -70,6 +77,7 @@ class GitHostMove:
         first = self.machine
         with self._history() as history:
             if not history.has_deployment(self._new_url):
+                ShellStep(first.host, f"touch {_UNANNOUNCED}").run()
                 if not history.moved_to(self._old_url):
                     history.freeze(self._old_url, first.origin, int(time.time()))
                 purpose = "Let running pushes finish, and copy the repository."
@@ -93,7 +101,7 @@ class GitHostMove:
         )
         with self._history() as history:
             history.mirror_deployment(self._new_url, self._old_url)
-        # This comes last, because the old repository is what tells the next run that the move is unfinished.
+        ShellStep(first.host, f"rm -f {_UNANNOUNCED}").run()
         OperatorClone(first.folder).git("remote", "set-url", "origin", self._new_url)
 
     @contextmanager

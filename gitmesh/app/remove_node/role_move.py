@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from msgspec import Struct
@@ -31,6 +32,7 @@ from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import AgeKey, read_key
 from gitmesh.trust.sshsig import raw_key
 
+_VAULT_STATUS = "gitmesh vault status --format json || echo '{}'"
 _DEPLOY = """\
 result=$(gitmesh deploy --format json) || { echo "$result"; exit 1; }
 echo "$result"; echo "$result" | grep -q '"held": null'
@@ -89,12 +91,7 @@ class RoleMove(Struct, frozen=True):
     def take_over(self) -> None:
         """Start the roles on the new node, once main and any approval name it."""
         removal, route = self.removal, route_in(self.removal.checkout, self.removal.new)
-        steps = []
-        if VAULT in removal.roles:
-            recover = recover_vault_step(route, self._checked_recovery_key())
-            # The status command succeeds once the node runs the vault, whose store must then be kept.
-            script = f"if gitmesh vault status; then exit; fi\n{recover.script}"
-            steps.append(ShellStep(route, script, recover.stdin, recover.purpose))
+        steps = self._vault_steps()
         if CONTROLLER in removal.roles or GIT in removal.roles:
             steps.append(ShellStep(route, _DEPLOY, purpose=f"Deploy from {removal.new}."))
 
@@ -104,6 +101,24 @@ class RoleMove(Struct, frozen=True):
         run_steps(steps, self.on_step)
         if git:
             git.announce()
+
+    def complete(self, current: Removal) -> None:
+        """Do what is left of `take_over` when the roles' commit is already deployed."""
+        may_move_git = GIT in self.removal.roles and not current.node.retired
+        if may_move_git and not GitHostMove(self.removal, self.on_step).is_complete():
+            self.take_over()
+        elif current.checkout.mesh.vault == current.new:
+            run_steps(self._vault_steps(), self.on_step)
+
+    def _vault_steps(self) -> list[ShellStep]:
+        """Return the step that restores the vault's store, unless the new node already uses it."""
+        if VAULT not in self.removal.roles:
+            return []
+        route = route_in(self.removal.checkout, self.removal.new)
+        status = ShellStep(route, _VAULT_STATUS).run().splitlines()[-1]
+        if json.loads(status).get("backup", {}).get("seq"):  # a vault without its store reports 0
+            return []
+        return [recover_vault_step(route, self._checked_recovery_key())]
 
     def _write_root(self) -> None:
         removal, folder = self.removal, self.removal.checkout.folder

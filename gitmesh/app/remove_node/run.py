@@ -19,7 +19,7 @@ from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.retirement import retire_node, shut_down_step
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.old_nodes import find_node, reconnect_script
-from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder
+from gitmesh.app.recover.roles import GIT, find_holder
 from gitmesh.app.remove_node.commits import (
     SIGN_HINT,
     OperatorNeededError,
@@ -28,7 +28,6 @@ from gitmesh.app.remove_node.commits import (
     update_clone,
     write_mesh,
 )
-from gitmesh.app.remove_node.git_host import GitHostMove
 from gitmesh.app.remove_node.preview import RemovalPreview, dns_changes, preview_removal
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.role_move import RoleMove
@@ -66,6 +65,11 @@ class NodeRemoval(Struct, kw_only=True):
     def run(self) -> None:
         removal = self._read()
         _check_has_target(removal)
+        if removal.new and removal.checkout.mesh.nodes[removal.new].state == "revoked":
+            raise RefusedError(
+                f"{removal.new} has left the mesh, so it cannot take over\n"
+                "see docs/how-to/replace-server.md#if-something-fails"
+            )
         self._role_move(removal).check_keys()
         if removal.services or not (removal.node.successor or removal.node.retired):
             self._move_services(removal)
@@ -93,15 +97,17 @@ class NodeRemoval(Struct, kw_only=True):
         ):
             if proposal := find_proposal(self.clone.folder, title):
                 self.notes.append(f"close {proposal.url or proposal.branch} without merging it")
-        if removal.node.successor:
-            after = removal.with_services_returned()
-            publish_stage(self.clone, f"Keep {self.old}", lambda: write_mesh(removal.checkout, after))
-        if removal.new:
+        if removal.new:  # first, because main no longer names it once a pull request is merged
             self.notes += update_node_keys(self.clone.folder, removal.new)
             self.notes.append(
                 f"if {removal.new} is permanently lost: gitmesh node revoke {removal.new} --sync"
             )
-        self.waits.deployed()
+        if removal.node.successor:
+            if dns_changes(removal):
+                self.notes.append(f"if you have changed DNS records, point them to {self.old} again")
+            after = removal.with_services_returned()
+            publish_stage(self.clone, f"Keep {self.old}", lambda: write_mesh(removal.checkout, after))
+        self.waits.running(self._read().services)  # a lost successor never confirms the end of a transfer
         self._settle()
 
     def _move_services(self, removal: Removal) -> None:
@@ -142,10 +148,8 @@ class NodeRemoval(Struct, kw_only=True):
                 raise OperatorNeededError(RemovalState.AWAITS_SIGNATURES, SIGN_HINT)
             self.waits.require_approval()
             self._role_move(deployed).take_over()
-        elif CONTROLLER not in start.roles:  # a controller on another node has not waited for this command
-            is_done = GIT in start.roles and GitHostMove(start, self.on_step).is_complete()
-            if not is_done:
-                self._role_move(start).take_over()
+        else:  # a deployment has not waited for this command, or an earlier run was interrupted after it
+            self._role_move(start).complete(removal)
 
         checkout = self._read().checkout
         if GIT in start.roles:
@@ -179,7 +183,7 @@ class NodeRemoval(Struct, kw_only=True):
             route = find_node(checkout, self.old, route_in(checkout, removal.new or self.old).host)
         except CommandError:
             self.notes.append(
-                f"{self.old} is off or already uninstalled; otherwise, run there: sudo gitmesh leave"
+                f"could not uninstall {self.old}; unless that is already done, run there: sudo gitmesh leave"
             )
         else:
             run_steps([shut_down_step(route)], self.on_step)

@@ -39,12 +39,12 @@ class RemovalWaits(Struct, frozen=True):
     def deployed(self) -> None:
         self._reach(Goal(remaining=lambda _: []))
 
-    def running(self, ids: Collection[str], old: str) -> None:
+    def running(self, ids: Collection[str], old: str | None = None) -> None:
         """Wait until the services run, and a deployment records that their data has left the node `old`."""
 
         def remaining(round_: Round) -> list[str]:
             if not is_running(round_.status, ids):
-                return ["the services are not running on their new node yet"]
+                return ["the services are not running yet"]
             checkout = open_mesh(self.folder).fetched()
             if not any(old in each.spec.data_nodes for each in checkout.record.transfers.values()):
                 return []

@@ -1,0 +1,167 @@
+"""What a removal permits, and how it continues if something else has acted between its runs."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.forge_setup.history import History
+from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
+from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.retirement import retire_node
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.recover.roles import CONTROLLER, GIT, take_seat, with_role_keys
+from gitmesh.app.remove_node import git_host, role_move, run
+from gitmesh.app.remove_node.commits import OperatorNeededError, write_mesh
+from gitmesh.app.vault import read_vault_status, recover_store
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.format_versions import V0_4
+from gitmesh.core.model.record import AssignmentRecord, DataOrigin
+from gitmesh.trust.documents import VaultRole
+from gitmesh.vault.keys import ensure_vault_keys
+from tests.cli.commands.test_node_remove import NEW, OLD, removal
+from tests.world import World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G8")]
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> World:
+    """A mesh whose old node names its successor, and has only the vault."""
+    world = World.begin(tmp_path)
+    for name in ("athens/gitea", "delphi/caddy"):
+        (world.mesh / f"assignments/{name}.yaml").unlink()
+    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.commit_push()
+    world.edit(f"nodes/{OLD}.yaml", ["successor"], NEW)
+    assert deploys(world)
+    return world
+
+
+def deploys(world: World) -> bool:
+    commit = world.commit_push()
+    assert not world.deploy(world.pass_time(1)).refusals
+    return open_mesh(world.mesh).fetched().deployed_commit() == commit
+
+
+def command(world: World) -> run.NodeRemoval:
+    return run.NodeRemoval(
+        clone=OperatorClone(world.mesh),
+        old=OLD,
+        to=None,
+        signing=RootSigning([next(world.root(OLD).rglob("root.key"))]),
+        recovery_key=next(world.root(OLD).rglob("recovery.age")),
+        dns_changed=True,
+        waits=Mock(),
+        review=Mock(),
+        on_step=Mock(),
+    )
+
+
+def write_roles(world: World) -> None:
+    keys = ensure_vault_keys(world.root(NEW))
+    vault = VaultRole(keys.sign, keys.seal, keys.age, 1, NEW)
+    write_mesh(open_mesh(world.mesh), removal(world).with_seats_moved())
+    edit = RootEdit(lambda root: with_role_keys(root, vault, None))
+    change_root(open_mesh(world.mesh), edit, command(world).signing)
+
+
+def test_successor_takes_the_controller_only_under_a_new_trust_root(world: World) -> None:
+    checkout = open_mesh(world.mesh)
+    write_mesh(checkout, take_seat(checkout, CONTROLLER, OLD).after())
+    assert deploys(world)
+    checkout = open_mesh(world.mesh)
+    draft = take_seat(checkout, CONTROLLER, NEW)
+    draft.add("fresh", "home")
+    write_mesh(checkout, draft.after())
+    assert not deploys(world)
+    write_roles(world)
+    assert deploys(world)
+
+
+def test_revoked_node_cannot_become_retired(world: World) -> None:
+    world.edit("nodes/athens.yaml", ["state"], "revoked")
+    assert deploys(world)
+    world.edit("nodes/athens.yaml", ["state"], "retired")
+    world.edit(f"nodes/{NEW}.yaml", ["state"], "revoked")  # a change to deploy
+    assert not deploys(world)
+
+
+def test_revoked_successor_is_not_contacted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(role_move, "route_in", Mock(side_effect=AssertionError))
+    world.edit(f"nodes/{NEW}.yaml", ["state"], "revoked")
+    world.commit_push()
+    with pytest.raises(RefusedError, match=NEW):
+        command(world).run()
+
+
+def test_proposed_cancellation_resets_the_forge_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    hook = world.bare / "hooks/pre-receive"
+    hook.write_text("#!/bin/sh\n! grep -q refs/heads/main || { echo protected branch; exit 1; }\n")
+    hook.chmod(0o755)
+    monkeypatch.setattr(run, "update_node_keys", update := Mock(return_value=[]))
+    with pytest.raises(OperatorNeededError):
+        command(world).cancel()
+    update.assert_called_once_with(world.mesh, NEW)
+
+
+def test_node_is_not_retired_before_a_manual_move_has_its_data(world: World) -> None:
+    checkout = open_mesh(world.mesh)
+    waiting = {
+        f"notes@{NEW}": AssignmentRecord(as_="notes", moving={"data": DataOrigin("athens", "/srv/notes")})
+    }
+    with pytest.raises(RefusedError, match=f"data of notes@{NEW}"):
+        retire_node(replace(checkout, record=replace(checkout.record, assignments=waiting)), "athens")
+
+
+def test_old_git_host_is_told_after_the_clone_has_switched(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ShellStep, "run", Mock(return_value=""))
+    monkeypatch.setattr(git_host, "route_in", lambda _, node: Route(f"root@{node}.example.org"))
+    monkeypatch.setattr(History, "mirror_deployment", mirror := Mock())
+    before = removal(world)
+    before = replace(before, checkout=take_seat(before.checkout, GIT, OLD).after())
+    git(world.mesh, "remote", "set-url", "origin", git_host.GitHostMove(before, Mock()).machine.origin)
+
+    git_host.GitHostMove(before, Mock()).announce()
+    assert mirror.call_args.args[1] == before.checkout.mesh.origin
+
+
+@pytest.mark.system
+def test_vault_is_restored_once_if_its_move_was_deployed_first(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.round()
+    write_roles(world)
+    assert deploys(world)
+    world.pull(NEW)
+    root, key, restored = world.root(NEW), next(world.root(OLD).rglob("recovery.age")), []
+
+    def run_on_new_node(step: ShellStep) -> str:
+        define = f'gitmesh() {{ {sys.executable} -m gitmesh "$@" --root {shlex.quote(str(root))}; }}'
+        output = subprocess.check_output(["sh", "-ec", f"{define}\n{step.script}"], text=True)
+        if "RESTORE" in output:
+            restored.append(recover_store(root, key, None, None))
+        return output
+
+    monkeypatch.setattr(ShellStep, "run", run_on_new_node)
+    monkeypatch.setattr(role_move, "recover_vault_step", lambda route, _: ShellStep(route, "echo RESTORE"))
+    for _ in range(2):
+        command(world)._start_roles(removal(world))
+        world.pull(NEW, world.pass_time(60))
+    assert len(restored) == 1 and read_vault_status(root)[1].backup.seq
+
+
+def test_cancellation_fails_while_the_services_are_down(world: World) -> None:
+    waits = Mock(running=Mock(side_effect=CommandError("stuck")))
+    with pytest.raises(CommandError, match="stuck"):
+        replace(command(world), waits=waits).cancel()
