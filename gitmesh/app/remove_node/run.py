@@ -172,12 +172,12 @@ class NodeRemoval(Struct, kw_only=True):
         write_mesh(checkout, Removal(checkout, self.old, "").with_seats_moved())
         edit = retire_node(open_mesh(self.clone.folder), self.old)
         write_changes(edit.checkout, edit.final_changes())
-        self.notes += edit.notes
 
     def _shut_down(self, removal: Removal) -> None:
         self.waits.deployed()
         checkout = removal.checkout
         self.notes += update_node_keys(checkout.folder, self.old, revoke=True)
+        self.notes += retire_node(checkout, self.old).notes
         try:
             # After the DNS change, the old node's host name may lead to the new one.
             route = find_node(checkout, self.old, route_in(checkout, removal.new or self.old).host)
