@@ -121,9 +121,9 @@ class Scene:
     def stored(self) -> set[str]:
         return set(self.run(f"{CLIENT} read {SITE}").split())
 
-    def points(self) -> set[str]:
-        sets = self.query("gitmesh backup list gitea")["sets"]
-        return {point["id"] for each in sets.values() for point in each["points"]}
+    def manual_points(self) -> set[str]:
+        (listed,) = self.query("gitmesh backup list gitea")["sets"].values()
+        return {each["id"] for each in listed["points"] if each["reason"] == "manual"}
 
     @contextmanager
     def printing_downtime(self, stage: str) -> Iterator[None]:
@@ -189,9 +189,8 @@ def back_up_data(scene: Scene) -> None:
         f"head -c {MEGABYTES}MB /dev/urandom | split -a 5 -b 500kB - {FILES}/'"
     )
     scene.digest, scene.backed_up = scene.old.shell(DIGEST), scene.acknowledged()
-    earlier = scene.points()
     scene.run("gitmesh backup run gitea")
-    scene.point = (scene.points() - earlier).pop()
+    (scene.point,) = scene.manual_points()
 
 
 def move_to_forge(scene: Scene, forge: GiteaServer) -> None:
@@ -295,9 +294,9 @@ def test_new_vault_rotates_a_login(scene: Scene) -> None:
 
 
 def test_new_server_backs_up(scene: Scene) -> None:
-    earlier = scene.points()
+    earlier = scene.manual_points()
     scene.run("gitmesh backup run")
-    assert scene.points() > earlier
+    assert scene.manual_points() > earlier
 
 
 def test_point_of_the_old_server_is_restored(scene: Scene) -> None:
