@@ -71,7 +71,7 @@ def outline(plan: MeshPlan, *, verbose: bool = True) -> tuple[OutlineItem, ...]:
         rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
         return (*public, *nodes, *rest) or _NO_CHANGES
     return (
-        *public,
+        *(OutlineItem(each.line, _examples(each.below)) for each in public),
         *_items_by_cause(plan),
         *(OutlineItem(each.line, _examples(each.below)) for each in _mesh_sections(plan)),
         *_section("review carefully", map(OutlineItem, _highlights(plan))),
