@@ -68,7 +68,7 @@ def remove_node(
     controller and the vault, rotates secrets and uninstalls OLD, which keeps its data.
     An empty node needs no --to.
 
-    Exits with 75 if it needs a merge, an approval or a DNS change. Services keep running meanwhile. Run the
+    Exits with 75 if it needs a merge, an approval or a DNS change. Services keep running. Run the
     command again to continue, also after an interruption.
     """
     from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState

@@ -1,4 +1,4 @@
-"""Refuse `update: start-first` for a container that cannot run beside its replacement (A17)."""
+"""Refuse `update: start-first` for a container that cannot run alongside its replacement (A17)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def check_start_first(checker: ModuleChecker) -> None:
             checker.refuse(
                 Code.START_FIRST_UNSAFE,
                 name,
-                f"`{name}` cannot run beside its replacement: {'; '.join(causes)}",
+                f"`{name}` cannot run alongside its replacement: {'; '.join(causes)}",
                 container.place("update"),
                 "; ".join(fixes),
                 drop_fix("or remove `update`, so that the old container stops first"),
