@@ -11,6 +11,7 @@ from gitmesh.app.keys.forced_rotations import Exposure, received_by_node, reques
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.nodes.access import Route
 from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.recover.roles import VAULT
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -31,9 +32,11 @@ def retire_node(checkout: Checkout, name: str) -> MeshEdit:
         raise RefusedError(
             f"`{name}` still runs {', '.join(remaining)}", f"gitmesh node remove {name} --to NODE"
         )
+    # The vault's store is recovered instead of copied, so the record can still name its old node.
+    vault = checkout.record.holders.get(VAULT)
     for id_, entry in sorted(checkout.record.assignments.items()):
         sources = {*(each.node for each in entry.moving.values()), *map(node_of, entry.data_at.values())}
-        if name in sources:
+        if name in sources and id_ != vault:
             raise RefusedError(f"`{name}` still has the data of {id_}; finish that move", "gitmesh status")
     if refusals := after.resolve()[1]:
         first = refusals[0]
