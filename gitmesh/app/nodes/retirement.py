@@ -11,7 +11,6 @@ from gitmesh.app.keys.forced_rotations import Exposure, received_by_node, reques
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.nodes.access import Route
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.recover.roles import VAULT
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -33,7 +32,7 @@ def retire_node(checkout: Checkout, name: str) -> MeshEdit:
             f"`{name}` still runs {', '.join(remaining)}", f"gitmesh node remove {name} --to NODE"
         )
     # The vault's store is recovered instead of copied, so the record can still name its old node.
-    vault = checkout.record.holders.get(VAULT)
+    vault = checkout.record.holders.get("mesh-vault")
     for id_, entry in sorted(checkout.record.assignments.items()):
         sources = {*(each.node for each in entry.moving.values()), *map(node_of, entry.data_at.values())}
         if name in sources and id_ != vault:
