@@ -142,6 +142,8 @@ class MeshRecovery(Struct, frozen=True):
             if node.wireguard:
                 entries["wireguard"] = {"endpoint": endpoint_at(plan.public, port_of(node.endpoint))}
             enrol_on(checkout, _revoked(checkout, plan.node).put(entries), plan.host, self.on_step)
+        elif keys := checkout.mesh.nodes[plan.node].keys:
+            remember_host(self.folder, keys.sign, plan.host)
         vault, controller = generate_remote_keys(plan.host, plan.node)
 
         def edit(root: Root) -> Root:
