@@ -18,6 +18,7 @@ from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.prompts import confirm
+from gitmesh.cli.pr_option import implied_sync_option
 from gitmesh.cli.trust_options import root_signing
 from gitmesh.report.safe import safe
 
@@ -48,6 +49,7 @@ _EXIT_WAITING = 75
 )
 @click.option("--cancel", is_flag=True, help="Keep the old node, and return its services to it.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation. This does not confirm DNS.")
+@implied_sync_option
 @wait_option("each stage", default=120)
 @repo_option
 @format_option
