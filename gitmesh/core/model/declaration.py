@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupSpec
 from gitmesh.core.model.codec import DecodeError
+from gitmesh.core.model.isolation import Destination, Isolation, NodeExposure
 from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
 from gitmesh.core.model.relay import RelaySpec
@@ -294,6 +295,8 @@ class ConsumerSpec(Struct, frozen=True):
     """
     guarded: tuple[int, ...] = ()
     """The consumer's ports behind protected routes that this provider may connect to."""
+    connects: tuple[Destination, ...] = ()
+    """The ports that this provider may connect to on behalf of the consumer."""
 
 
 class GuardSpec(Struct, frozen=True, order=True):
@@ -382,6 +385,19 @@ class AssignmentSpec(Struct, frozen=True):
     """Whether the node must run none of the containers and jobs."""
     release_images: tuple[str, ...] = ()
     """The digests of the latest images of release jobs, in the order of their first deployment."""
+    connects: tuple[Destination, ...] = ()
+    """The ports that the assignment's requirements and its `connects` key open."""
+    outbound: tuple[str, ...] | None = None
+    """The only networks outside the mesh that it may reach. None means all but link-local ones."""
+
+    @property
+    def destinations(self) -> set[Destination]:
+        """Return the ports that the assignment may connect to, as a consumer and as a provider."""
+        found = set(self.connects)
+        for provision in self.provides.values():
+            for consumer in provision.consumers:
+                found.update(consumer.connects)
+        return found
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:
@@ -478,6 +494,10 @@ class Declaration(Struct, frozen=True):
     remotes: RemotesSpec | None = None
     relays: tuple[RelaySpec, ...] = ()
     """The ports to forward once the edge has left this node."""
+    isolation: Isolation | None = None
+    """None in formats before 0.4.0, which declare no connections."""
+    exposure: Mapping[str, NodeExposure] = field(default_factory=dict)
+    """The public addresses and ports of each node that has any."""
 
     @property
     def addresses(self) -> Mapping[str, str]:

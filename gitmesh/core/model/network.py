@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.isolation import NodeExposure
 from gitmesh.core.model.wireguard import PeerSpec
 
 NETWORK_PATH = "network.json"
@@ -23,6 +24,7 @@ class Network(Struct, frozen=True):
     hosts: Mapping[str, str] = field(default_factory=dict)
     renamed: Mapping[str, str] = field(default_factory=dict)
     peers: Mapping[str, PeerSpec] = field(default_factory=dict)
+    exposure: Mapping[str, NodeExposure] = field(default_factory=dict)
 
 
 def without_network(declaration: Declaration) -> Declaration:
@@ -36,6 +38,7 @@ def without_network(declaration: Declaration) -> Declaration:
         declaration,
         hosts={name: declaration.hosts[name] for name in names},
         renamed={},
+        exposure={},
         wireguard=declaration.wireguard and replace(declaration.wireguard, peers={}),
     )
 
@@ -46,4 +49,10 @@ def with_network(declaration: Declaration, network: Network) -> Declaration:
         peers = dict(network.peers)
         peers.pop(declaration.node, None)
         wireguard = replace(wireguard, peers=peers)
-    return replace(declaration, hosts=network.hosts, renamed=network.renamed, wireguard=wireguard)
+    return replace(
+        declaration,
+        hosts=network.hosts,
+        renamed=network.renamed,
+        exposure=network.exposure,
+        wireguard=wireguard,
+    )
