@@ -21,7 +21,11 @@ _ARCHIVES = Path(__file__).with_name("releases")
 _DEFINITION = re.compile(r"modules/([^/]+)/module\.yaml|contracts/([^/]+)\.yaml")
 _STAMP = b"# Copied from gitmesh %b. `gitmesh catalogue update` needs this line to merge later versions.\n"
 _STAMP_LINE = re.compile(rb"^# Copied from gitmesh ([0-9][\w.]*)\. .*\n?", re.MULTILINE)
-_LIVE_MARK = re.compile(rb", backup-live: (true|\[.*?\])")
+_NEWER_LINE_KEYS = (b"versions",)
+"""The container and job keys of 0.4.0. Bundled modules write each on one line, so that it can be removed."""
+_NEWER_KEY = re.compile(
+    rb", backup-live: (true|\[.*?\])|^    (%b): .*\n" % b"|".join(_NEWER_LINE_KEYS), re.MULTILINE
+)
 _MIN_SHARED_LINES = 0.5
 """A file with a smaller share of a bundled definition's lines only has the same name."""
 
@@ -61,16 +65,20 @@ def files_of(files: Mapping[str, bytes], main: str) -> dict[str, bytes]:
     return {path: blob for path, blob in files.items() if path.startswith(prefix)}
 
 
-def without_live_marks(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return bundled files without `backup-live`, a key that a controller running 0.3.0 refuses."""
-    return {**files, **{main: _LIVE_MARK.sub(b"", files[main]) for main in definitions(files)}}
+def has_newer_keys(definition: bytes) -> bool:
+    return _NEWER_KEY.search(definition) is not None
+
+
+def without_newer_keys(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return bundled files without the keys that a controller running 0.3.0 refuses."""
+    return {**files, **{main: _NEWER_KEY.sub(b"", files[main]) for main in definitions(files)}}
 
 
 def readable_by(mesh_files: Mapping[str, bytes], files: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return bundled `files` in the form for the release that a mesh names."""
     settings = read("mesh.yaml", mesh_files["mesh.yaml"])[0] if "mesh.yaml" in mesh_files else None
     if isinstance(settings, dict) and not can_read(str(settings.get("gitmesh", FIRST_RELEASE)), V0_4):
-        return without_live_marks(files)
+        return without_newer_keys(files)
     return dict(files)
 
 

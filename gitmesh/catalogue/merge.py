@@ -9,13 +9,14 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.catalogue.bundled import (
     files_of,
+    has_newer_keys,
     origin_of,
     readable_by,
     release_files,
     releases,
     stamped,
     unstamped,
-    without_live_marks,
+    without_newer_keys,
 )
 from gitmesh.images import tags
 from gitmesh.images.update import ImageLine, image_lines, with_image
@@ -41,9 +42,9 @@ def is_outdated(files: Mapping[str, bytes], main: str) -> bool:
 def _bundled_sides(files: Mapping[str, bytes], main: str) -> tuple[dict[str, bytes], dict[str, bytes]]:
     """Return a definition as it was copied into the mesh, and as it would be copied now."""
     base, theirs = files_of(release_files(origin_of(files, main)), main), files_of(release_files(), main)
-    if b"backup-live" in files[main]:
+    if has_newer_keys(files[main]):
         return base, theirs
-    return without_live_marks(base), readable_by(files, theirs)
+    return without_newer_keys(base), readable_by(files, theirs)
 
 
 def merge_definition(files: Mapping[str, bytes], main: str) -> MergedDefinition:

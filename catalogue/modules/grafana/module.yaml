@@ -21,6 +21,7 @@ requires:
 containers:
   grafana:
     image: docker.io/grafana/grafana:13.2.0
+    versions: {from: '13.2', to: '13'}
     upgrade: {minor: automatic}
     user: '472:472'
     env:

@@ -31,6 +31,7 @@ requires:
 containers:
   immich:
     image: ghcr.io/immich-app/immich-server:v3.1.0
+    versions: {from: '3.1', to: '3.1'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     after: [database, redis]
@@ -98,12 +99,14 @@ containers:
   machine-learning:
     # Keep this tag equal to the server's.
     image: ghcr.io/immich-app/immich-machine-learning:v3.1.0
+    versions: {from: '3.1', to: '3.1'}
     mounts:
       /cache: models
     health: {tcp: 3003, within: 5m}
   # Immich needs the VectorChord extension and a superuser, which the mesh's PostgreSQL does not offer.
   database:
     image: ghcr.io/immich-app/postgres:14-vectorchord0.4.3-pgvectors0.2.0
+    versions: {from: '14', to: '14'}
     user: '999:999'
     shm: 128m
     stop: {within: 120s}
@@ -119,6 +122,7 @@ containers:
   # Immich has no setting for the key prefix that the mesh's Redis requires.
   redis:
     image: docker.io/library/redis:8.2.11
+    versions: {from: '8.2', to: '8'}
     user: '999:999'
     command: [redis-server, /etc/redis.conf]
     files:

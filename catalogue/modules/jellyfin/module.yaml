@@ -18,6 +18,7 @@ requires:
 containers:
   jellyfin:
     image: docker.io/jellyfin/jellyfin:10.11.11
+    versions: {from: '10.11', to: '10.11'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]

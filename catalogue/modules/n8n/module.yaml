@@ -23,6 +23,7 @@ requires:
 containers:
   n8n:
     image: docker.io/n8nio/n8n:2.40.7
+    versions: {from: '2.40', to: '2.40'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [tini, --, /opt/mesh/start]

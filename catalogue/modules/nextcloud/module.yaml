@@ -24,6 +24,7 @@ containers:
   nextcloud:
     # Upgrade one major version at a time. The image refuses every downgrade.
     image: docker.io/library/nextcloud:34.0.6-apache
+    versions: {from: '34', to: '34'}
     upgrade: {patch: automatic}
     user: '33:33'
     env:

@@ -8,6 +8,7 @@ requires:
 containers:
   node-exporter:
     image: quay.io/prometheus/node-exporter:v1.12.1
+    versions: {from: '1.12', to: '1'}
     user: '65534:65534'
     # Without privileges, most other collectors would describe the container instead of the node.
     command:

@@ -18,6 +18,7 @@ requires:
 containers:
   node-red:
     image: docker.io/nodered/node-red:5.0.4
+    versions: {from: '5', to: '5'}
     user: '1000:1000'
     command: [--settings, /opt/mesh/settings.js]
     env:

@@ -22,6 +22,7 @@ requires:
 containers:
   ntfy:
     image: docker.io/binwiederhier/ntfy:v2.29.0
+    versions: {from: '2.29', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]

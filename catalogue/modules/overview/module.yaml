@@ -8,6 +8,7 @@ requires:
 containers:
   web:
     image: docker.io/library/caddy:2.11.9@sha256:4851e54a46b206517c574821bb5cc67f170d2156041e9fbc4c9193b45e84a75b
+    versions: {from: '2.11', to: '2'}
     command: [caddy, run, --config, /etc/caddy/Caddyfile]
     files:
       /etc/caddy/Caddyfile: |

@@ -25,6 +25,7 @@ containers:
   paperless:
     # The image starts as root to install PAPERLESS_OCR_LANGUAGES, and runs its services as UID 1000.
     image: ghcr.io/paperless-ngx/paperless-ngx:3.0.5
+    versions: {from: '3.0', to: '3.0'}
     upgrade: {minor: automatic}
     after: [redis]
     env:
@@ -87,6 +88,7 @@ containers:
   # Celery subscribes to channels by pattern, which the mesh's Redis does not allow.
   redis:
     image: docker.io/library/redis:8.2.11
+    versions: {from: '8.2', to: '8'}
     user: '999:999'
     command: [redis-server, /etc/redis.conf]
     files:

@@ -16,6 +16,7 @@ requires:
 containers:
   pgadmin:
     image: docker.io/dpage/pgadmin4:9.18
+    versions: {from: '9.18', to: '9'}
     upgrade: {minor: automatic}
     user: '5050:0'
     env:

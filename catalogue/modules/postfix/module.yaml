@@ -20,6 +20,7 @@ containers:
   postfix:
     # Postfix has no official image. This module uses only the image's Debian packages, and none of its scripts.
     image: docker.io/boky/postfix:5.1.0
+    versions: {from: '5.1', to: '5'}
     command: [/opt/mesh/start]
     env:
       SERVER: '${server:value}'

@@ -11,6 +11,7 @@ requires:
 containers:
   prometheus:
     image: quay.io/prometheus/prometheus:v3.13.3
+    versions: {from: '3.13', to: '3'}
     upgrade: {major: automatic}
     user: '65534:65534'
     command:

@@ -18,6 +18,7 @@ requires:
 containers:
   radicale:
     image: ghcr.io/kozea/radicale:3.9.4
+    versions: {from: '3.9', to: '3'}
     user: '1000:1000'
     entrypoint: [sh, -c]
     command: ['set-password admin < /run/secrets/admin && exec /app/bin/python /app/bin/radicale']

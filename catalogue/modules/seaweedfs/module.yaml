@@ -9,6 +9,7 @@ containers:
   seaweedfs:
     # Do not downgrade: older versions, such as 4.18, let a key copy objects out of other buckets.
     image: docker.io/chrislusf/seaweedfs:4.44
+    versions: {from: '4.44', to: '4'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]

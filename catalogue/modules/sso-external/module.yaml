@@ -18,6 +18,7 @@ requires:
 containers:
   forward-auth:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
+    versions: {from: '7.15', to: '7'}
     user: '65532:65532'
     # The job's wget leaves a zombie process after each HTTPS request. A shell reaps them, and oauth2-proxy does not.
     entrypoint: [sh, -c]

@@ -20,6 +20,7 @@ containers:
   provider:
     # Stay on 1.27: from 28.1, an application can replace the scope that clients.sql gives its tokens.
     image: docker.io/gitea/gitea:1.27.3
+    versions: {from: '1.27', to: '1.27'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]
@@ -92,6 +93,7 @@ containers:
                 PASSWD: '${smtp:password}'
   forward-auth:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
+    versions: {from: '7.15', to: '7'}
     user: '65532:65532'
     command: [--config=/etc/oauth2-proxy.toml]
     files:

@@ -25,6 +25,7 @@ requires:
 containers:
   synapse:
     image: ghcr.io/element-hq/synapse:v1.163.2
+    versions: {from: '1.163', to: '1'}
     upgrade: {minor: automatic}
     user: '991:991'
     env:

@@ -21,6 +21,7 @@ requires:
 containers:
   syncthing:
     image: docker.io/syncthing/syncthing:2.0.15
+    versions: {from: '2', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/opt/mesh/start]

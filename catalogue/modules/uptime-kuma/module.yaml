@@ -17,6 +17,7 @@ requires:
 containers:
   uptime-kuma:
     image: docker.io/louislam/uptime-kuma:2.5.3-rootless
+    versions: {from: '2.5', to: '2.5'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     command: [/opt/mesh/start]

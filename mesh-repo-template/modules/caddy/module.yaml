@@ -14,6 +14,7 @@ requires:
 containers:
   caddy:
     image: docker.io/library/caddy:2.11.9@sha256:4851e54a46b206517c574821bb5cc67f170d2156041e9fbc4c9193b45e84a75b
+    versions: {from: '2.11', to: '2'}
     # Start with the routes that Caddy saved in /config. A full disk or a power cut can truncate that file or a certificate,
     # which prevents all sites from starting. The saved configuration is therefore tried only once. If it fails,
     # Caddy starts from the Caddyfile, and the next pull restores every working route.

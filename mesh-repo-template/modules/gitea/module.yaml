@@ -25,6 +25,7 @@ requires:
 containers:
   gitea:
     image: docker.io/gitea/gitea:28.4.0-rootless@sha256:15ab7fadb44981a2b781f40c712cad07066197f395100ea1c6326e14e5bb073a
+    versions: {from: '1.25', to: '28'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     entrypoint: [/usr/bin/dumb-init, --, /opt/mesh/entrypoint]

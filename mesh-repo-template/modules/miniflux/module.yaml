@@ -12,6 +12,7 @@ requires:
 containers:
   miniflux:
     image: docker.io/miniflux/miniflux:2.3.5@sha256:8fd6c3c434ecc3d4083306f83e03c0bb74c632e0f8378da5ead7e1773b0b89c9
+    versions: {from: '2.3', to: '2'}
     upgrade: {minor: automatic}
     user: '65534:65534'
     env:

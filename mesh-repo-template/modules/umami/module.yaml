@@ -11,6 +11,7 @@ requires:
 containers:
   umami:
     image: ghcr.io/umami-software/umami:postgresql-v2.20.2@sha256:950133e4158949061b84fa29ce1a87f734655dca5a49a08e727eb23c4e3582cd
+    versions: {from: '2.20', to: '2'}
     upgrade: {minor: automatic, version: '2.20'}
     user: '1001:1001'
     env:

@@ -15,6 +15,7 @@ containers:
   vaultwarden:
     # Keep this current: Bitwarden's clients update themselves, and can show an empty vault with an older server.
     image: docker.io/vaultwarden/server:1.37.5@sha256:4fe17f415f90087377d37c755e0ea3cf189dcc6794e49cdd2a9adbb4937d9e1f
+    versions: {from: '1.37', to: '1'}
     upgrade: {minor: automatic}
     user: '1000:1000'
     env:
