@@ -21,6 +21,7 @@ from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault.generate import generate_secret
 from tests import canary
 from tests.host.settled_mesh import copy_of, servers_down, settled_mesh
+from tests.images.local_registry import confine_skopeo
 from tests.in_process_git import in_process_git
 from tests.real import EXAMPLE_MESH, require
 from tests.world import World
@@ -162,6 +163,7 @@ def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
     home = tmp_path_factory.mktemp("home")
     settings = home / ".gitconfig"
     settings.write_text(GITCONFIG)
+    confine_skopeo(home)
     with pytest.MonkeyPatch.context() as patch:
         for name in [each for each in os.environ if _must_unset(each)]:
             patch.delenv(name)

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from gitmesh.trust.root import open_root
 from tests.host.settled_mesh import copy_of
+from tests.images.local_registry import confine_skopeo
 from tests.real import PROJECT
 from tests.trust.ssh_operators import operator
 from tests.world import NODES, World, git
@@ -114,6 +115,7 @@ class RecipeRunner:
         path = self.world.folder / "homes" / name
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o700)
+        confine_skopeo(path)
         return path
 
     def guard(self) -> None:

@@ -17,6 +17,7 @@ from gitmesh.app.bundled import (
     copy_module,
     copy_spreads,
     outdated_contracts,
+    refresh_unused_copy,
 )
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.keys.hand import hand_secret
@@ -186,7 +187,10 @@ class Addition(Struct, frozen=True):
                     for path in contracts_of(release_files(), main)
                     if origin_of(self.tree.files, path) != origin_of(self.head.files, path)
                 }
-            return PinnedFiles({**gone, **own, **{path: self.tree.files.get(path) for path in contracts}})
+            changes = {**gone, **own, **{path: self.tree.files.get(path) for path in contracts}}
+            if self.head.differing(changes):
+                return PinnedFiles(changes)
+            return refresh_unused_copy(self.head, self.name, self.listener.progress)
         if self.name in shipped_modules():
             self.listener.using_bundled_module(self.name)
             return copy_module(self.head, self.name, self.listener.progress)

@@ -11,13 +11,15 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
-from gitmesh.app.image_updates import look_up_images, updated_definitions
+from gitmesh.app.image_updates import ImageLookups, look_up_images, updated_definitions
 from gitmesh.app.log import warn
+from gitmesh.app.newest_images import look_up_newest
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter, assign_module
 from gitmesh.app.workspace.catalogues import CatalogueChange, evaluate_change
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit, edit_errors, file_actions
 from gitmesh.app.workspace.shipped import (
+    has_been_used,
     missing_contracts,
     reads_current_definitions,
     shipped_files,
@@ -36,7 +38,7 @@ from gitmesh.catalogue.merge import MergedDefinition, is_outdated, merge_definit
 from gitmesh.catalogue.vendor import diff
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.images.registry import Images
-from gitmesh.images.update import architecture_mismatch, image_lines, pin_and_find_patch
+from gitmesh.images.update import architecture_mismatch, image_lines, pin_image
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.yaml.document import read
 from gitmesh.report.vendor_result import VendorResult
@@ -67,7 +69,18 @@ class PinnedFiles(Struct, frozen=True):
 def copy_module(checkout: Checkout, name: str, on_progress: Callable[[str], None]) -> PinnedFiles:
     """Return the changes that add a bundled module and its contracts. Raises CommandError."""
     changes = {**shipped_files(checkout, name), **_contract_updates(checkout, name)}
-    return _pin_images(checkout, changes, on_progress)
+    found = look_up_newest(checkout.with_files(changes), name, on_progress)
+    newest = _with_lookups(checkout, changes, found)
+    rest = _pin_images(checkout, newest.changes, on_progress)
+    return PinnedFiles(rest.changes, {**newest.images, **rest.images})
+
+
+def refresh_unused_copy(checkout: Checkout, name: str, on_progress: Callable[[str], None]) -> PinnedFiles:
+    """Return the changes that give a module from `gitmesh init` its newest images before its first use."""
+    main = module_path(name)
+    if not origin_of(checkout.files, main) or has_been_used(checkout, name):
+        return PinnedFiles({})
+    return _with_lookups(checkout, {main: checkout.files[main]}, look_up_newest(checkout, name, on_progress))
 
 
 def assign_with_copy(
@@ -252,17 +265,15 @@ def _pin_images(checkout: Checkout, changes: Changes, on_progress: Callable[[str
     ]
     if not lines:
         return PinnedFiles(changes)
-    found = look_up_images(checkout, lines, pin_and_find_patch, on_progress)
+    found = look_up_images(checkout, lines, pin_image, on_progress)
     for line, error in found.errors:
         raise CommandError(f"cannot pin {line.image}: {error}\nnothing was written", error.command)
-    for update in found.updates:
-        if update.patch:
-            line = update.line
-            warn(
-                f"{line.image} has a newer release, which may have security fixes\n"
-                f"afterwards, run: gitmesh image set {line.module} {line.repository}:{update.patch}"
-            )
+    return _with_lookups(checkout, changes, found)
+
+
+def _with_lookups(checkout: Checkout, changes: Changes, found: ImageLookups) -> PinnedFiles:
+    files = {path: blob for path, blob in changes.items() if blob}
     return PinnedFiles(
         {**changes, **updated_definitions(replace(checkout, files=files), found)},
-        {each.line.image: each.remote for each in found.updates if each.remote},
+        {f"{each.line.repository}:{each.tag}": each.remote for each in found.updates if each.remote},
     )

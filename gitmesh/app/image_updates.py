@@ -9,13 +9,16 @@ from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.registry_logins import with_logins
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.edited_tags import TagHistory, confirmation_key
 from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.catalogue.bundled import module_path, origin_of, release_files
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Code
@@ -113,7 +116,22 @@ def module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageL
             raise UsageError(
                 f"`{name}` gets its images from a catalogue", f"gitmesh catalogue update {file.split('/')[1]}"
             )
-        yield from lines
+        yield from (_with_bundled_range(checkout, each) for each in lines)
+
+
+def bundled_images(module: str) -> list[ImageLine]:
+    """Return the images of this release's module of that name, if it has one."""
+    main = module_path(module)
+    return list(image_lines(main, read(main, release_files().get(main, b""))[0]))
+
+
+def _with_bundled_range(checkout: Checkout, line: ImageLine) -> ImageLine:
+    """Restore the `versions` that a module loses when it is copied into a mesh with older formats."""
+    if line.versions is None and origin_of(checkout.files, module_path(line.module)) == __version__:
+        for bundled in bundled_images(line.module):
+            if bundled.repository == line.repository:
+                return replace(line, versions=bundled.versions)
+    return line
 
 
 def _parse_definition(checkout: Checkout, file: str) -> Json:

@@ -38,6 +38,7 @@ class ImageFacts(Struct, frozen=True):
     - `extensions`: required PostgreSQL extensions.
     - `raw_sockets`: it needs NET_RAW, which Compose files omit because Docker grants it by default.
     - `open_setup`: the first visitor can become administrator unless all `setup_variables` are set.
+    - `needs_each_major`: it cannot upgrade data across more than one major version.
     """
 
     images: tuple[str, ...]
@@ -60,6 +61,7 @@ class ImageFacts(Struct, frozen=True):
     raw_sockets: bool = False
     open_setup: bool = False
     setup_variables: tuple[str, ...] = ()
+    needs_each_major: bool = False
 
     def content_of(self, image: str) -> tuple[str, ...]:
         """Return the data directories of `image`. A tag without a version counts as the latest."""

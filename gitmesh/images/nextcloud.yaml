@@ -10,3 +10,4 @@ takes-file:
 content: [/var/www/html]
 open-setup: true
 setup-variables: [NEXTCLOUD_ADMIN_USER, NEXTCLOUD_ADMIN_PASSWORD]
+needs-each-major: true

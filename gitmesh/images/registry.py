@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import date
 from hashlib import sha256
 from typing import Protocol
 
@@ -23,8 +24,11 @@ SKOPEO = "skopeo"
 _TIMEOUT_SECONDS = 60
 """The timeout per query, long enough to page through thousands of tags."""
 MAX_PARALLEL_QUERIES = 8
+_FIRST_BUILD_YEAR = 2013
+"""An earlier date is the placeholder of a reproducible build."""
 _MESSAGE = re.compile(r'msg="(.*)"')
 _DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
+_RATE_LIMITED = re.compile(r"too ?many ?requests|StatusCode: 429", re.IGNORECASE)
 _MALFORMED = "invalid reference format"
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|not found|StatusCode: 404", re.IGNORECASE)
 
@@ -35,6 +39,10 @@ class RegistryError(Exception):
     def __init__(self, message: str, command: str | None = None) -> None:
         super().__init__(message)
         self.command = command
+
+
+class RateLimitError(RegistryError):
+    """The registry refuses further queries for now."""
 
 
 class RegistryWithLogin(Registry, frozen=True, kw_only=True):
@@ -62,7 +70,7 @@ class RemoteRegistries(dict[str, Registry]):
 class RemoteImage(PartialStruct, frozen=True):
     """An image's multi-architecture digest, default user, exposed TCP ports and Linux architectures."""
 
-    NOT_COMPARED = ("config",)
+    NOT_COMPARED = ("config", "built")
 
     digest: str
     user: str = ""
@@ -70,6 +78,7 @@ class RemoteImage(PartialStruct, frozen=True):
     architectures: tuple[str, ...] = ()
     config: Mapping[str, Json] = field(default_factory=dict)
     """The image configuration, including `Env`, `Entrypoint` and `Cmd`."""
+    built: date | None = None
 
 
 Images = Mapping[str, RemoteImage]
@@ -134,13 +143,29 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     ports = [each.partition("/") for each in config.get("ExposedPorts") or {}]
     numbers = sorted(int(number) for number, _, kind in ports if number.isdecimal() and kind in ("", "tcp"))
     architectures = sorted(builds) or [str(document.get("architecture"))]
-    return RemoteImage(digest, str(config.get("User") or ""), tuple(numbers), tuple(architectures), config)
+    user = str(config.get("User") or "")
+    return RemoteImage(digest, user, tuple(numbers), tuple(architectures), config, _build_date(document))
 
 
-def tags(repository: str, registries: Mapping[str, Registry], *, within_seconds: int = 0) -> list[str]:
+def _build_date(document: Mapping[str, Json]) -> date | None:
+    try:
+        built = date.fromisoformat(str(document.get("created")).partition("T")[0])
+    except ValueError:
+        return None
+    return built if built.year >= _FIRST_BUILD_YEAR else None
+
+
+def current_digest(image: str, registries: Mapping[str, Registry]) -> str:
+    """Fetch the digest of `REPOSITORY:TAG` in a single query. Raises `RegistryError`."""
+    manifest = _query_registry(image, registries, "inspect", "--raw")
+    return f"sha256:{sha256(manifest).hexdigest()}"
+
+
+def tags(
+    repository: str, registries: Mapping[str, Registry], *, timeout: int = _TIMEOUT_SECONDS
+) -> list[str]:
     """Fetch the tags of a repository such as `docker.io/library/nginx`. Raises `RegistryError`."""
-    deadline = [f"--command-timeout={within_seconds}s"] if within_seconds else []
-    response = _query_registry(repository, registries, *deadline, "list-tags")
+    response = _query_registry(repository, registries, "list-tags", timeout=timeout)
     return list(_parse_response(repository, response).get("Tags") or ())
 
 
@@ -154,20 +179,24 @@ def _parse_response(name: str, blob: bytes) -> dict[str, Json]:
     return document
 
 
-def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: str) -> bytes:
+def _query_registry(
+    image: str, registries: Mapping[str, Registry], *arguments: str, timeout: int = _TIMEOUT_SECONDS
+) -> bytes:
     """Return skopeo's output for `image`, using any mirror and, if denied, the mesh's credential."""
     own, _, rest = image.partition("/")
     spec = registries.get(own, Registry())
     name = f"{spec.mirror or own}/{rest}"
-    host, done, login = registry_of(name), _run_skopeo(name, registries, arguments), None
+    host, done, login = registry_of(name), _run_skopeo(name, registries, arguments, timeout), None
     is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
     if is_denied and isinstance(spec, RegistryWithLogin) and (login := spec.login()):
-        done = _run_skopeo_with_login(name, registries, arguments, login)
+        done = _run_skopeo_with_login(name, registries, arguments, timeout, login)
     if done.returncode == 0:
         return done.stdout
     errors = done.stderr.decode(errors="replace").strip()
     if _MALFORMED in errors:
         raise RegistryError(f"`{image}` is not a valid image name; use lower case, as in docker.io/a/b:1.2")
+    if _RATE_LIMITED.search(errors):
+        raise RateLimitError(f"the rate limit of {host} is exceeded")
     if _DENIED.search(errors):
         why = f"{name} is private or does not exist"
         if login is not None:
@@ -190,26 +219,26 @@ def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: 
 
 
 def _run_skopeo_with_login(
-    name: str, registries: Mapping[str, Registry], arguments: Sequence[str], login: Secret
+    name: str, registries: Mapping[str, Registry], arguments: Sequence[str], timeout: int, login: Secret
 ) -> subprocess.CompletedProcess[bytes]:
     """Run skopeo with credentials on stdin, keeping them out of arguments and files."""
     auths = {registry_of(name): {"auth": base64.b64encode(login.reveal()).decode()}}
     return _run_skopeo(
-        name, registries, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode()
+        name,
+        registries,
+        (*arguments, "--authfile=/dev/stdin"),
+        timeout,
+        json.dumps({"auths": auths}).encode(),
     )
 
 
 def _run_skopeo(
-    name: str, registries: Mapping[str, Registry], arguments: Sequence[str], stdin: bytes = b""
+    name: str, registries: Mapping[str, Registry], arguments: Sequence[str], timeout: int, stdin: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
     command = [SKOPEO, *arguments, f"docker://{name}"]
     try:
         if isinstance(registries, RemoteRegistries):
-            return registries.run(command, stdin, timeout=_TIMEOUT_SECONDS)
-        return subprocess.run(
-            command, input=stdin, capture_output=True, timeout=_TIMEOUT_SECONDS, check=False
-        )
+            return registries.run(command, stdin, timeout=timeout)
+        return subprocess.run(command, input=stdin, capture_output=True, timeout=timeout, check=False)
     except subprocess.TimeoutExpired:
-        raise RegistryError(
-            f"{registry_of(name)} did not respond within {_TIMEOUT_SECONDS} seconds"
-        ) from None
+        raise RegistryError(f"{registry_of(name)} did not respond within {timeout} seconds") from None

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta, Struct, field
 
-from gitmesh.core.model.image_versions import ends_in_commit
+from gitmesh.core.model.image_versions import compare_versions, ends_in_commit
 
 _TAG = re.compile(r"([^0-9]*)([0-9]+(?:\.[0-9]+)*)([-_].*?)??(?:(-ls|-r)([0-9]+))?")
 """Prefix, version, variant, and a LinuxServer or Bitnami build number."""
+_Version = Annotated[str, Meta(pattern=r"^[0-9]{1,9}(\.[0-9]{1,9})*$")]
+_DATE_DIGITS = 6
 
 
 class TagVersion(Struct, frozen=True, order=True):
@@ -19,6 +22,23 @@ class TagVersion(Struct, frozen=True, order=True):
     numbers: tuple[int, ...]
     build: int
     variant: tuple[str, ...]
+
+
+class VersionRange(Struct, frozen=True):
+    """A module's `versions`. Each end includes its whole series, so `2` includes 2.9.1."""
+
+    first: _Version = field(name="from")
+    last: _Version = field(name="to")
+
+    def __contains__(self, tag: str) -> bool:
+        version = parse(tag)
+        if version is None:
+            return False
+        numbers = ".".join(map(str, version.numbers))
+        return compare_versions(numbers, self.first) >= 0 >= compare_versions(numbers, self.last)
+
+    def __str__(self) -> str:
+        return self.last if self.first == self.last else f"{self.first} to {self.last}"
 
 
 def parse(tag: str) -> TagVersion | None:
@@ -65,8 +85,19 @@ def major_numbers(tag: str) -> int:
     return 2 if version is not None and version.numbers[0] == 0 else 1
 
 
+def skips_major(old: str, new: str) -> bool:
+    """Return whether a major version lies between two tags."""
+    before, after = parse(old), parse(new)
+    return before is not None and after is not None and after.numbers[0] > before.numbers[0] + 1
+
+
 def _is_newer_of_same_variant(version: TagVersion, current: TagVersion) -> bool:
     alike = version.variant == current.variant and len(version.numbers) == len(current.numbers)
     # Many images also have date tags, and `2021.12.16` is not an upgrade from `10.9.1`.
     counted_alike = len(str(version.numbers[0])) <= len(str(current.numbers[0])) + 1
-    return alike and counted_alike and version > current
+    # Nor is `1.20231001.0` an upgrade from `1.4.8`.
+    gains_date = any(
+        len(str(new)) >= max(_DATE_DIGITS, len(str(old)) + 3)
+        for old, new in zip(current.numbers, version.numbers, strict=False)
+    )
+    return alike and counted_alike and not gains_date and version > current

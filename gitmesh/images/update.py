@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta
+from enum import StrEnum
 
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
 from gitmesh.core.model.mesh import Json, Mesh, Node
-from gitmesh.images import registry, tags, unmounted_paths
+from gitmesh.images import facts_of, registry, tags, unmounted_paths
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name
 from gitmesh.repo.load.override import merge_patch
 from gitmesh.repo.yaml.edit import put
@@ -19,6 +21,18 @@ _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _START = {"user": "User", "entrypoint": "Entrypoint", "command": "Cmd"}
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6l": "arm", "i686": "386"}
 """Registry architecture names by `uname -m` name, for those that differ."""
+_OPTIONAL_LISTING_SECONDS = 20
+"""The wait for a tag list if the bundled tag is an alternative. Some repositories have hundreds of pages."""
+_REBUILD_PERIOD = timedelta(days=7)
+"""Publishers rebuild their maintained series in any order within this time."""
+
+
+class Risk(StrEnum):
+    """A reason to review a new version before it is deployed."""
+
+    UNSUPPORTED = "unsupported"
+    SKIPS_MAJOR = "skips-major"
+    OLDER_BUILD = "older-build"
 
 
 class ImageLine(Struct, frozen=True, kw_only=True):
@@ -31,6 +45,12 @@ class ImageLine(Struct, frozen=True, kw_only=True):
     start: Mapping[str, Json] = {}
     """The explicit `user`, `entrypoint` and `command` settings."""
     mounted: tuple[str, ...] = ()
+    versions: tags.VersionRange | None = None
+
+    @property
+    def needs_each_major(self) -> bool:
+        facts = facts_of(self.repository)
+        return facts is not None and facts.needs_each_major
 
     @property
     def module(self) -> str:
@@ -66,8 +86,7 @@ class ImageUpdate(Struct, frozen=True):
     warning: str = ""
     """A warning that the image may not support a node's architecture."""
     remote: RemoteImage | None = None
-    patch: str | None = None
-    """The tag of a newer patch release that was not selected."""
+    risks: Mapping[Risk, str] = {}
 
     @property
     def changes(self) -> bool:
@@ -117,7 +136,15 @@ def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageL
                     upgrade=_as_mapping(part.get("upgrade")),
                     start=start,
                     mounted=mounted,
+                    versions=_parse_range(part.get("versions")),
                 )
+
+
+def _parse_range(value: Json) -> tags.VersionRange | None:
+    try:
+        return convert(value, tags.VersionRange)
+    except ValidationError:
+        return None  # the range is optional, and the loader reports an invalid one
 
 
 def _as_mapping(value: Json) -> Mapping[str, Json]:
@@ -134,15 +161,11 @@ def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     return _update_to_tag(line, line.tag, mesh)
 
 
-def pin_and_find_patch(line: ImageLine, mesh: Mesh) -> ImageUpdate:
-    """Like `pin_image`, but also name a newer patch release if the registry lists its tags promptly."""
-    update = pin_image(line, mesh)
-    try:
-        known = registry.tags(line.repository, mesh.registries, within_seconds=5)
-    except RegistryError:
-        return update  # some mirrors list no tags, and some repositories have hundreds of pages
-    patch = tags.newest_patch(line.tag, known)
-    return update if patch == line.tag else replace(update, patch=patch)
+def pin_newest_supported(line: ImageLine, mesh: Mesh) -> ImageUpdate:
+    """Return an update to the newest supported tag of the same major version. Raises `RegistryError`."""
+    known = registry.tags(line.repository, mesh.registries, timeout=_OPTIONAL_LISTING_SECONDS)
+    supported = [each for each in known if line.versions and each in line.versions]
+    return _update_to_tag(line, newer_tags(line, supported)[0], mesh)
 
 
 def set_image(line: ImageLine, mesh: Mesh, *, tag: str, digest: str | None) -> ImageUpdate:
@@ -156,25 +179,47 @@ def set_image(line: ImageLine, mesh: Mesh, *, tag: str, digest: str | None) -> I
 def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
     """Return an update to the newest tag, across major versions if `major`. Raises `RegistryError`."""
     known = registry.tags(line.repository, mesh.registries) if tags.parse(line.tag) else []
-    # An upgrade that needs manual migration or confirmation counts as major.
-    fixed = 2 if line.upgrade.get("minor") in ("manual", "confirmed") else tags.major_numbers(line.tag)
-    latest = tags.newest(line.tag, known, 0)
-    tag = latest if major else tags.newest(line.tag, known, fixed)
+    routine, latest = newer_tags(line, known)
+    tag = latest if major else routine
     return _update_to_tag(line, tag, mesh, None if latest == tag else latest)
 
 
-def _stale_setting_warnings(line: ImageLine, new: RemoteImage, mesh: Mesh) -> tuple[str, ...]:
-    """Return warnings about module settings that fit the pinned image but not `new`."""
-    if line.digest in (None, new.digest):
-        return ()
+def newer_tags(line: ImageLine, known: Sequence[str]) -> tuple[str, str]:
+    """Return the tags that `image update` selects without and with `--major`."""
+    if line.needs_each_major:
+        known = [each for each in known if not tags.skips_major(line.tag, each)]
+    latest = tags.newest(line.tag, known, 0)
+    # An image that has already left the range must still get its patches.
+    if line.versions and line.tag in line.versions:
+        known = [each for each in known if each in line.versions]
+    # An upgrade that needs manual migration or confirmation counts as major.
+    fixed = 2 if line.upgrade.get("minor") in ("manual", "confirmed") else tags.major_numbers(line.tag)
+    return tags.newest(line.tag, known, fixed), latest
+
+
+def _version_risks(line: ImageLine, tag: str, old: RemoteImage | None, new: RemoteImage) -> dict[Risk, str]:
+    risks = {}
+    if line.versions and tag != line.tag and tag not in line.versions:
+        risks[Risk.UNSUPPORTED] = (
+            f"{tag} is outside the versions that the module supports ({line.versions}); "
+            "its scripts and settings may not work"
+        )
+    if line.needs_each_major and tags.skips_major(line.tag, tag):
+        risks[Risk.SKIPS_MAJOR] = (
+            f"{tag} cannot upgrade data from {line.tag}; deploy each major version in turn"
+        )
+    if old and old.built and new.built and old.built - new.built > _REBUILD_PERIOD:
+        risks[Risk.OLDER_BUILD] = (
+            f"{tag} was built on {new.built}, before the pinned image ({old.built}), so it may be a downgrade"
+        )
+    return risks
+
+
+def _pinned_image(line: ImageLine, mesh: Mesh) -> RemoteImage | None:
     try:
-        old = registry.inspect(f"{line.repository}:{line.tag}@{line.digest}", mesh.registries)
+        return registry.inspect(f"{line.repository}:{line.tag}@{line.digest}", mesh.registries)
     except RegistryError:
-        old = None  # registries delete untagged images
-    return (
-        *_copied_setting_warnings(line, old and old.config, new.config),
-        *_image_change_warnings(line, old, new),
-    )
+        return None  # registries delete untagged images
 
 
 def _image_change_warnings(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iterator[str]:
@@ -241,7 +286,19 @@ def _update_to_tag(line: ImageLine, tag: str, mesh: Mesh, major: str | None = No
         files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not specify an architecture"
         alone = f"{image} is built only for {seen.architectures[0]}"
         warning = f"{alone}, and {files}; set `machine: {{arch: …}}` to the node's `uname -m` output"
-    stale = _stale_setting_warnings(line, seen, mesh)
+    old = None
+    stale: list[str] = []
+    if line.digest not in (None, seen.digest):
+        old = _pinned_image(line, mesh)
+        stale += _copied_setting_warnings(line, old and old.config, seen.config)
+        stale += _image_change_warnings(line, old, seen)
     return ImageUpdate(
-        line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning, remote=seen
+        line=line,
+        tag=tag,
+        digest=seen.digest,
+        major=major,
+        stale=tuple(stale),
+        warning=warning,
+        remote=seen,
+        risks=_version_risks(line, tag, old, seen),
     )

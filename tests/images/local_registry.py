@@ -19,6 +19,9 @@ from tests.host.servers import free_port
 from tests.real import require
 
 OCI = "application/vnd.oci.image"
+_NO_PUBLIC_REGISTRIES = "".join(
+    f'[[registry]]\nlocation = "{host}"\nblocked = true\n' for host in ("docker.io", "ghcr.io", "quay.io")
+)
 LOGIN = "someone:GMCANARY-hub"
 
 
@@ -26,18 +29,19 @@ class Registry:
     def __init__(self, address):
         self.address, self.login = address, None
 
-    def push(self, image, architectures=("amd64", "arm64"), **config):
+    def push(self, image, architectures=("amd64", "arm64"), created=None, **config):
         """Push `name:tag` and return its digest. A single-architecture image has no index."""
         name, tag = image.split(":")
         config["Labels"] = {"tag": tag}
-        builds = [self._build(name, tag, each, config) for each in architectures]
+        builds = [self._build(name, tag, each, config, created) for each in architectures]
         if len(builds) == 1:
             return builds[0]["digest"]
         return self._manifest(name, tag, "index", manifests=builds)["digest"]
 
-    def _build(self, name, tag, architecture, config):
+    def _build(self, name, tag, architecture, config, created):
         platform = {"architecture": architecture, "os": "linux"}
-        blob = json.dumps({**platform, "config": config, "rootfs": {"type": "layers"}}).encode()
+        dated = {"created": f"{created}T00:00:00Z"} if created else {}
+        blob = json.dumps({**platform, **dated, "config": config, "rootfs": {"type": "layers"}}).encode()
         described = _descriptor(blob, "config")
         upload = self.send("POST", f"http://{self.address}/v2/{name}/blobs/uploads/")["Location"]
         self.send("PUT", f"{upload}&digest={described['digest']}", blob)
@@ -61,6 +65,13 @@ def _descriptor(blob, kind):
     return {"mediaType": f"{OCI}.{kind}.v1+json", "digest": digest, "size": len(blob)}
 
 
+def confine_skopeo(home: Path, extra: str = "") -> None:
+    """Block the registries of the bundled modules for every skopeo that runs with this HOME."""
+    settings = home / ".config/containers/registries.conf"
+    settings.parent.mkdir(parents=True, exist_ok=True)
+    settings.write_text(_NO_PUBLIC_REGISTRIES + extra)
+
+
 @contextmanager
 def serving(folder: Path, *, private=False):
     """Run a registry that skopeo can query without TLS. If `private`, require `LOGIN`."""
@@ -76,9 +87,7 @@ def serving(folder: Path, *, private=False):
         registry.login, (user, password) = LOGIN, LOGIN.encode().split(b":")
         (folder / "users").write_bytes(b"%b:%b\n" % (user, bcrypt.hashpw(password, bcrypt.gensalt(4))))
     (folder / "registry.yml").write_text(json.dumps(config))
-    settings = folder / ".config/containers/registries.conf"
-    settings.parent.mkdir(parents=True)
-    settings.write_text(f'[[registry]]\nlocation = "{registry.address}"\ninsecure = true\n')
+    confine_skopeo(folder, f'[[registry]]\nlocation = "{registry.address}"\ninsecure = true\n')
     command = ["docker-registry", "serve", folder / "registry.yml"]
     server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:

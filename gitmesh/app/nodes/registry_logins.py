@@ -13,7 +13,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.mesh import Mesh
-from gitmesh.images.registry import RegistryWithLogin, why_unavailable
+from gitmesh.images.registry import RegistryWithLogin, RemoteRegistries, why_unavailable
 from gitmesh.repo.git.run import RepoError
 from gitmesh.trust.secret import Secret
 
@@ -23,6 +23,8 @@ def with_logins(checkout: Checkout) -> Mesh:
 
     If this machine has no skopeo, the registries are queried from the vault's node.
     """
+    if isinstance(checkout.mesh.registries, RemoteRegistries):
+        return checkout.mesh
     known: dict[str, Secret | None] = {}
     lock = threading.Lock()
 

@@ -26,7 +26,12 @@ def through_vault_node(clone: Path, registries: Mapping[str, Registry]) -> Mappi
         node = fetch_published(clone, None).head.trusted.root.roles.vault.node
     except (CommandError, RepoError):
         return registries  # the mesh may not be deployed yet
-    run = partial(_run, route_to(node, clone))
+    return through_node(node, route_to(node, clone), registries)
+
+
+def through_node(node: str, route: Route, registries: Mapping[str, Registry]) -> Mapping[str, Registry]:
+    """Return `registries` set up for queries from a node, or unchanged if it cannot run skopeo."""
+    run = partial(_run, route)
     try:
         # This also opens the login that the parallel queries share.
         probe = run([registry.SKOPEO, "--version"], b"", timeout=None)

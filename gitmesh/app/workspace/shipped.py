@@ -77,17 +77,23 @@ def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
     return module | missing_contracts(checkout, contracts_of(files, main), release)
 
 
+def has_been_used(checkout: Checkout, name: str) -> bool:
+    """Return whether a module is assigned or deployed, or has left data on a node."""
+    record = checkout.record
+    with_data = (each.assignment for each in record.orphans.values())
+    return name in map(module_of, (*checkout.mesh.assignments, *record.assignments, *with_data))
+
+
 def unused_starter_files(checkout: Checkout, name: str) -> list[str]:
     """Return the paths of an application that `init` copied, unless it was edited or used since.
 
     The operator never asked for such a copy, so an import or a catalogue may take its name.
     """
-    main, record = module_path(name), checkout.record
+    main = module_path(name)
     release = origin_of(checkout.files, main) if name in STARTER_APPLICATIONS else None
     if release is None or release not in releases() or f"values/{name}.yaml" in checkout.files:
         return []
-    with_data = (each.assignment for each in record.orphans.values())
-    if name in map(module_of, (*checkout.mesh.assignments, *record.assignments, *with_data)):
+    if has_been_used(checkout, name):
         return []
     copy = files_of(checkout.files, main)
     return sorted(copy) if copy == stamped(files_of(release_files(release), main), release) else []

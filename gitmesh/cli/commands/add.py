@@ -65,7 +65,7 @@ def add(
     Without NAME, lists the bundled applications and providers with the tests that they have passed.
 
     Assigns the module NAME to a node with the public name NAME.DOMAIN, and shows the plan. If the mesh lacks
-    the module, the bundled one is copied in, and missing image digests are looked up with skopeo. A missing
+    the module, the bundled one is copied in, and skopeo pins its newest supported images. A missing
     database server is added too. In a terminal, you are prompted for missing values and secrets. Nothing is
     written until you confirm; without a terminal, pass --yes.
 

@@ -73,15 +73,15 @@ def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
 
 @image.command(epilog="Example: gitmesh image update postgres --major")
 @_modules
-@click.option("--major", is_flag=True, help="Also update to newer major versions.")
+@click.option("--major", is_flag=True, help="Also update to newer major or unsupported versions.")
 @pr_option
 @repo_option
 @format_option
 def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) -> None:
     """Update image tags and digests, and show the plan.
 
-    Each image moves to the latest version of the same variant, such as -alpine. It keeps its major version
-    unless you pass --major.
+    Each image moves to the latest version of the same variant, such as -alpine. Unless you pass --major, it
+    keeps its major version and stays within the `versions` that its module supports.
     """
     _run_lookups(repo, modules, partial(update_image, major=major), form, writes=True)
 
@@ -166,6 +166,8 @@ def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool)
         for stale in each.stale:
             click.echo(safe(f"  {stale}; update it in {each.line.file} unless this is intended"))
     for each in found.updates:
+        for risk in each.risks.values():
+            click.echo(safe(f"warning: {_container_label(each.line)}: {risk}"), err=True)
         if each.warning and writes:
             click.echo(safe(f"warning: {_container_label(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
@@ -212,8 +214,14 @@ def _lookups_json(found: ImageLookups) -> Iterator[dict[str, Json]]:
         return {"module": line.module, "container": line.keys[1], "image": line.image}
 
     for each in found.updates:
-        news = {"tag": each.tag, "digest": each.digest, "outdated": each.changes, "major": each.major}
+        news: dict[str, Json] = {
+            "tag": each.tag,
+            "digest": each.digest,
+            "outdated": each.changes,
+            "major": each.major,
+        }
         news |= {"warning": each.warning} if each.warning else {}
+        news |= {"risks": dict(each.risks)} if each.risks else {}
         yield image_json(each.line) | news | ({"stale": list(each.stale)} if each.stale else {})
     for line, error in found.errors:
         yield image_json(line) | {"error": str(error), "command": error.command}

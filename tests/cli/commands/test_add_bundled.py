@@ -8,9 +8,11 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from gitmesh import __version__
+from gitmesh.app.bundled import copy_module
+from gitmesh.app.image_updates import bundled_images
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.catalogue.bundled import release_files, unstamped
+from gitmesh.catalogue.bundled import release_files, stamped, unstamped
 from gitmesh.catalogue.vendor import MAX_DIFF_LINES
 from gitmesh.cli.main import cli
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2
@@ -38,6 +40,7 @@ requires:
 containers:
   blog:
     image: docker.io/example/blog:1.0
+    versions: {from: '1.0', to: '1.2'}
     env: {DATABASE_FILE: {file: '${database:url}'}}
     publish: [http]
     when:
@@ -146,14 +149,42 @@ def test_pins_the_index_and_adds_the_missing_database(world, registry):
 
 
 @pytest.mark.real
-def test_mentions_a_newer_patch_release_but_pins_the_bundled_one(world, registry):
-    digests = {tag: registry.push(f"example/blog:{tag}") for tag in ("1.0", "1.2", "2.0")}
+@pytest.mark.parametrize("release", ["0.3.0", __version__])
+def test_pins_the_newest_supported_release(world, registry, release):
+    digests = {tag: registry.push(f"example/blog:{tag}") for tag in ("1.0", "1.2", "1.3", "2.0")}
+    world.edit("mesh.yaml", ["gitmesh"], release)
     prepare(world, registry)
-    (command,) = re.findall(r"gitmesh (image set .*)", add(world, "blog", *ON_ATHENS).stderr)
-    module = world.mesh / "modules/blog/module.yaml"
-    assert digests["1.0"] in module.read_text()
-    gitmesh(*command.split(), "--repo", world.mesh)
-    assert digests["1.2"] in module.read_text()
+    add(world, "blog", *ON_ATHENS)
+    module = (world.mesh / "modules/blog/module.yaml").read_text()
+    assert f"blog:1.2@{digests['1.2']}" in module
+    assert ("versions:" in module) is (release == __version__)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_a_starter_module_is_updated_only_before_its_first_use(world, registry, is_reachable):
+    main = "modules/miniflux/module.yaml"
+    world.write(main, stamped(release_files())[main].decode())
+    shipped = re.search(r"sha256:\w+", release_files()[main].decode())[0]
+    newest = registry.push("miniflux/miniflux:2.90.0")
+    prepare(world, registry if is_reachable else None)
+    output = add(world, "miniflux", *ON_ATHENS).stderr
+    assert ("gitmesh image update miniflux" in output) is not is_reachable
+    registry.push("miniflux/miniflux:2.91.0")
+    world.write("README.md", "The registry is reachable.")
+    prepare(world, registry)
+    add(world, "miniflux", "--node", "delphi", "--yes")
+    assert (newest if is_reachable else shipped) in (world.mesh / main).read_text()
+
+
+@pytest.mark.real
+def test_a_partly_published_release_is_not_pinned(world, registry):
+    for each in bundled_images("immich"):
+        registry.push(each.image.partition("/")[2])
+    server = bundled_images("immich")[0]
+    registry.push(f"{server.image.partition('/')[2]}9")
+    prepare(world, registry)
+    assert server.image in copy_module(open_mesh(world.mesh), "immich", print).images
 
 
 @pytest.mark.real

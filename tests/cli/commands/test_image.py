@@ -7,10 +7,12 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import jsonschema
 import pytest
 
+from gitmesh.app.start_images import PinImagesStep
 from gitmesh.assets import asset
 from gitmesh.images.update import image_lines
 from gitmesh.repo.yaml.document import read
@@ -97,6 +99,59 @@ def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry
     assert f":17.20@{digests['17.20']}" in (mesh / "modules/postgres/module.yaml").read_text()
     output = run("image", "update", "postgres", "--major")
     assert "17.20 -> 18.1" in output and "how-to/upgrade-database.md" in output
+
+
+def selected(*arguments):
+    (found,) = json.loads(run("image", *arguments, "--format", "json"))["images"]
+    return found["tag"], list(found.get("risks", ()))
+
+
+def test_only_major_leaves_the_supported_versions(mesh, registry):
+    old, *_ = (registry.push(f"example/notes:{tag}") for tag in ("2.4.0", "2.5.9", "2.6.0"))
+    file = write_notes_module(mesh, f":2.4.0@{old}")
+    edit(file, ["containers", "app", "versions"], {"from": "2.4", "to": "2.5"})
+    assert selected("update", "notes") == ("2.5.9", [])
+    assert selected("update", "notes", "--major") == ("2.6.0", ["unsupported"])
+    registry.push("example/notes:2.6.1")
+    assert selected("update", "notes") == ("2.6.1", ["unsupported"])
+
+
+@pytest.mark.parametrize(
+    ("tag", "created", "expected"),
+    [
+        ("1.20231001.0", "2023-10-01", ("1.4.9", [])),
+        ("1.90.0", "2023-10-01", ("1.90.0", ["older-build"])),
+        ("1.5.0", "1970-01-01", ("1.5.0", [])),
+    ],
+)
+def test_tags_of_an_abandoned_scheme(mesh, registry, tag, created, expected):
+    old, _ = (registry.push(f"example/notes:{each}", created="2025-05-01") for each in ("1.4.8", "1.4.9"))
+    registry.push(f"example/notes:{tag}", created=created)
+    write_notes_module(mesh, f":1.4.8@{old}")
+    assert selected("update", "notes") == expected
+
+
+def test_nextcloud_moves_one_major_version(mesh, registry):
+    old, *_ = (registry.push(f"library/nextcloud:{major}.0.1") for major in range(34, 38))
+    edit(write_notes_module(mesh, ""), ["containers", "app", "image"], f"nextcloud:34.0.1@{old}")
+    assert selected("update", "notes", "--major") == ("35.0.1", [])
+    assert selected("set", "notes", "37.0.1") == ("37.0.1", ["skips-major"])
+
+
+@pytest.mark.parametrize("has_skopeo", [True, False])
+def test_start_pins_what_the_registry_offers(mesh, registry, monkeypatch, has_skopeo):
+    shutil.rmtree(mesh / "assignments")
+    if not has_skopeo:
+        monkeypatch.setattr("gitmesh.images.registry.shutil", Mock(which=lambda _: None))
+        monkeypatch.setattr(
+            "gitmesh.app.nodes.remote_skopeo.run_as_root",
+            lambda _route, command, stdin, timeout: subprocess.run(command, input=stdin, capture_output=True),
+        )
+    newest, _ = (registry.push(f"library/postgres:{tag}") for tag in ("17.90", "18.1"))
+    caddy = "modules/caddy/module.yaml"
+    PinImagesStep(place=mesh, host="root@delphi").run()
+    assert f":17.90@{newest}" in (mesh / "modules/postgres/module.yaml").read_text()
+    assert (mesh / caddy).read_bytes() == (TEMPLATE / caddy).read_bytes()
 
 
 def test_update_changes_data_version(mesh, registry):

@@ -25,6 +25,7 @@ from gitmesh.app.nodes.own_wheel import WHEEL, build_wheel
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.trust.root import open_root
 from tests.cli.mesh_setup import gitmesh
+from tests.images.local_registry import confine_skopeo
 
 pytestmark = pytest.mark.integration
 
@@ -79,6 +80,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Laptop:
     (made.ssh / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{made.ssh}:{os.environ['PATH']}")
     monkeypatch.setenv("HOME", str(tmp_path))
+    confine_skopeo(tmp_path)
     monkeypatch.chdir(tmp_path / "work")
     monkeypatch.setattr(preflight, "_resolve_host", lambda name: {name} if name[0].isdigit() else made.names)
     monkeypatch.setattr(preflight, "_is_port_reachable", lambda host, port: port == 80)
