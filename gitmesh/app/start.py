@@ -25,6 +25,7 @@ from gitmesh.app.nodes.preflight import (
 )
 from gitmesh.core.model.behind_proxy import proxy_port, range_problem
 from gitmesh.core.model.ids import NAME
+from gitmesh.core.model.isolation import Isolation
 
 _LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _HOST = r"[\w:][\w.:-]*"
@@ -60,6 +61,8 @@ class StartOptions(Struct, frozen=True, kw_only=True):
     dns_check: bool
     behind_proxy: str | None
     dns_account: DnsAccount | None
+    isolation: str | None = None
+    is_attended: bool = False
 
     def proxy_ranges(self) -> tuple[str, ...]:
         """Return the ranges of --behind-proxy in CIDR notation. Raises `UsageError`."""
@@ -119,8 +122,18 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
         dns_account=options.dns_account,
     )
     first = _with_proxy(first, options.proxy_ranges(), survey)
+    first = replace(first, isolation=_isolation(options, first))
     refuse_obstacles(list(find_obstacles(first, survey, options.dns_check)))
     return first, survey
+
+
+def _isolation(options: StartOptions, first: FirstMachine) -> Isolation:
+    """Return the mode. Scripts must opt in, because they may set up services with undeclared connections."""
+    if options.isolation is not None:
+        return Isolation(options.isolation)
+    if mesh := first.existing_mesh():
+        return mesh.isolation
+    return Isolation.ENFORCE if options.is_attended else Isolation.REPORT
 
 
 def _with_proxy(first: FirstMachine, ranges: tuple[str, ...], survey: Survey) -> FirstMachine:

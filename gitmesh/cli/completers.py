@@ -160,7 +160,7 @@ def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
         elif each.contract in mesh.contracts:
             asks = mesh.contracts[each.contract].asks
             yield from (f"{name}.{ask}" for ask, asked in asks.items() if asked.from_operator)
-    yield from ("env.", "limits.memory", "limits.cpus", "limits.nofile")
+    yield from ("env.", "limits.memory", "limits.cpus", "limits.nofile", "connects", "outbound")
 
 
 @_completer

@@ -64,12 +64,12 @@ def build_shared_files(
     resolution: Resolution, files: Mapping[str, bytes], node_files: Mapping[str, bytes]
 ) -> dict[str, bytes]:
     """Return the network, the shards, the record and main's referenced handed files."""
-    from gitmesh.core.declare.network import build_network
+    from gitmesh.core.declare.network import published_network
     from gitmesh.deploy.slices import build_shards
 
     mesh, found = resolution.mesh, {}
     if can_read(resolution.formats, V0_3):
-        found[NETWORK_PATH] = network_blob(build_network(mesh))
+        found[NETWORK_PATH] = network_blob(published_network(resolution))
     slices = {name: node_files[f"nodes/{name}/slice.json"] for name, node in mesh.nodes.items() if node.keys}
     shards = build_shards(slices, found.get(NETWORK_PATH))
     found |= {f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in shards.items()}

@@ -262,6 +262,7 @@ _ROUTINE_VERBS = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB)
 _SUMMARY_TEMPLATES = {
     Verb.MAKE_DIRECTORY: "stores data in {why}",
     Verb.GUARD_PORT: "closes {} to other containers",
+    Verb.OPEN_PATH: "may connect to {}",
     Verb.OPEN_PORT: "opens port {} ({why})",
     Verb.START: "starts {}",
     Verb.SERVE: "serves {}",

@@ -30,6 +30,7 @@ from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
 from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_loopback
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.host.node.enrolment import TIMER, UNITS
 from gitmesh.host.node.home import ETC
@@ -88,6 +89,7 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
     behind_proxy: tuple[str, ...] = ()
     proxy_port: int | None = None
     dns_account: DnsAccount | None = None
+    isolation: Isolation = Isolation.REPORT
 
     @property
     def proxy_setting(self) -> str:
@@ -247,6 +249,9 @@ def _local_state_conflicts(first: FirstMachine) -> Iterator[Obstacle]:
     elif set(first.behind_proxy) != set(mesh.behind_proxy):
         way = f"set `{first.proxy_setting}` in its mesh.yaml, and deploy that change"
         yield Obstacle(f"--behind-proxy differs from the existing mesh in {first.folder}", way)
+    elif first.isolation is not mesh.isolation:
+        way = f"set `isolation: {first.isolation}` in its mesh.yaml, and deploy that change"
+        yield Obstacle(f"--isolation differs from the existing mesh in {first.folder}", way)
 
 
 def _remote_state_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:

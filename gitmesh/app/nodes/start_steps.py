@@ -23,6 +23,7 @@ from gitmesh.assets import asset
 from gitmesh.core.model.behind_proxy import DEFAULT_PORT, HTTP
 from gitmesh.core.model.declaration import AccountSpec
 from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.host.adapters.git import HOOKS, account_line
 from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.host.node.home import ETC, HOME
@@ -241,6 +242,8 @@ def _mesh_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
         create = shlex.join(init)
         if first.behind_proxy:
             create += f"\necho {shlex.quote(first.proxy_setting)} >> {shlex.quote(new)}/mesh.yaml"
+        if first.isolation is Isolation.ENFORCE:
+            create += f"\necho 'isolation: enforce' >> {shlex.quote(new)}/mesh.yaml"
         folder = shlex.quote(f"./{first.folder.name}")
         yield ShellStep(
             first.folder.parent,

@@ -29,6 +29,7 @@ from gitmesh.app.workspace.arguments import (
 )
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.connection_edits import is_connection_key, set_connections
 from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
@@ -138,6 +139,8 @@ def set_assignment_value(
     """
     id_ = require_assignment(checkout, name).id
     draft, module = open_assignment(checkout, id_)
+    if is_connection_key(module, key) and not draft.has_entry("values", key):
+        return set_connections(draft, id_, key, value)
     if value is None:
         if not draft.has_entry("values", key):
             check_setting_key(checkout.mesh, module, key)
@@ -211,6 +214,8 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, lab
     mesh = checkout.mesh
     definition = require_module(mesh, module)
     _check_label(mesh, label)
+    if is_connection_key(definition, key):
+        raise UsageError(f"`{key}` belongs in an assignment or a spread", f"gitmesh set {module} {key}=VALUE")
     if "." in key and not setting_key(definition, key):
         check_setting_key(mesh, definition, key)
         raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module} {key}=VALUE")

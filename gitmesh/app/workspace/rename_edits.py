@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from msgspec.structs import replace
+
 from gitmesh.app.workspace.arguments import is_pinnable, require_node
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
@@ -15,6 +17,7 @@ from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.app.workspace.unused_settings import read_spreads
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.isolation import Destination, format_target, parse_target
 from gitmesh.core.model.mesh import Assignment, Json, Module
 from gitmesh.core.model.record import AssignmentRecord
 from gitmesh.core.resolve.assignment_schema import is_handed
@@ -47,6 +50,7 @@ def rename_in_files(
             )
     edited.update_pins(names)
     edited.update_sources(names, nodes or {})
+    edited.update_connections(names, nodes or {})
     for path, spread in read_spreads(checkout).items():
         if nodes and nodes.keys() & spread.get("except", ()):
             excluded = [nodes.get(each, each) for each in spread["except"]]
@@ -128,8 +132,33 @@ class _RenameEditor:
                 if source.node in nodes:
                     self.put(self._path_after_rename(id_, names), ["from", name, "node"], nodes[source.node])
 
+    def update_connections(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
+        """Apply the renames to the entries of `connects`."""
+        assignments = self.checkout.mesh.assignments
+        remaining = {module_of(names.get(each, each)) for each in assignments}
+        modules = {
+            module_of(old): module_of(new) for old, new in names.items() if module_of(old) not in remaining
+        }
+        services = {**names, **modules}
+        for id_, each in assignments.items():
+            entries = tuple(_renamed_target(text, services, nodes) for text in each.connects)
+            if entries == each.connects:
+                continue
+            if each.spread is not None:
+                self.put(each.at.file, ["connects"], list(entries))
+            if id_ not in names or _needs_own_file(self.checkout, id_, names[id_]):
+                self.put(self._path_after_rename(id_, names), ["connects"], list(entries))
+
     def _path_after_rename(self, id_: str, names: Mapping[str, str]) -> str:
         return _assignment_path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
+
+
+def _renamed_target(text: str, services: Mapping[str, str], nodes: Mapping[str, str]) -> str:
+    target = parse_target(text)
+    if isinstance(target, Destination) and target.node in nodes:
+        return format_target(replace(target, node=nodes[target.node]))
+    service, colon, port = text.partition(":")
+    return text if isinstance(target, Destination) else services.get(service, service) + colon + port
 
 
 def _drop_earlier_move(

@@ -6,9 +6,11 @@ from collections.abc import Iterator
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.definition.checker import suggest
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
+from gitmesh.core.resolve.connections import target_problem
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.registries import registry_hosts
 from gitmesh.core.resolve.resolver import Resolution
@@ -21,6 +23,7 @@ def unused_setting_warnings(checkout: Checkout, resolution: Resolution, now: int
     """Return one warning per ineffective setting, however many assignments share it."""
     mesh = resolution.mesh
     found = (*_unknown_names(mesh, read_spreads(checkout)), *_inapplicable_settings(resolution, now))
+    found += tuple(_ineffective_connections(mesh))
     by_place = {at: (message, fix) for at, message, fix in found}
     return [
         Refusal(Code.SETTING_UNUSED, mesh.dropped_in.get(at, at).file, message, at, answers=(fix,))
@@ -49,6 +52,27 @@ def _unknown_names(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[_Finding]:
     for host in sorted(mesh.registries.keys() - hosts):
         message = f"no module has an image from the registry `{host}`"
         yield mesh.at.child("registries", host), message, suggest(host, sorted(hosts), "registry")
+
+
+def _ineffective_connections(mesh: Mesh) -> Iterator[_Finding]:
+    by_file = {each.at.file: each for each in mesh.assignments.values()}
+    for each in by_file.values():
+        for index, text in enumerate(each.connects):
+            if problem := target_problem(mesh, text):
+                message, fix = problem
+                at = each.at.child("connects", index).of_value()
+                yield at, f"{message}, so this entry opens nothing", Fix(f"remove or correct it; {fix.text}")
+        if each.outbound is None:
+            continue
+        at = each.at.child("outbound")
+        if mesh.isolation is Isolation.REPORT:
+            yield (
+                at,
+                "other traffic is reported, but not blocked",
+                Fix("set `isolation: enforce` in mesh.yaml"),
+            )
+        if any(run.plain.get("network") == "host" for run in mesh.modules[each.module].runs):
+            yield at, "containers on the host's network are not filtered", Fix("remove `network: host`")
 
 
 def _label_uses(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[tuple[At, str, str]]:

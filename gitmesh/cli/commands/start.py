@@ -25,6 +25,7 @@ from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
 from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model import wireguard
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.report.safe import safe
 
 
@@ -82,6 +83,12 @@ class _SuggestsResume(click.Command):
     type=click.Path(path_type=Path),
     help="A file with the DNS provider's variables as NAME=value lines. It is encrypted for the vault.",
 )
+@click.option(
+    "--isolation",
+    type=click.Choice([each.value for each in Isolation]),
+    help="Block or only report the connections that no service has declared. Default: enforce, but report "
+    "with --yes or without a terminal.",
+)
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
@@ -101,7 +108,9 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     """
     domain = domain.lower().removesuffix(".")
     account = read_dns_account(domain, settings.pop("dns_provider"), settings.pop("dns_credentials"))
-    options = StartOptions(domain=domain, dns_account=account, **settings)
+    options = StartOptions(
+        domain=domain, dns_account=account, is_attended=is_interactive() and not yes, **settings
+    )
     survey = inspect_machine(options)
     if undo:
         _undo(survey, options.mesh_name, dry_run, yes)
@@ -165,6 +174,10 @@ def _print_plan(first: FirstMachine, survey: Survey) -> None:
         f"  the vault (which generates passwords), PostgreSQL, and Caddy on {ports}",
         f"On this machine, the mesh repository is {first.folder} and its two keys are in {first.keys}.",
     ]
+    if first.isolation is Isolation.ENFORCE:
+        lines.append(
+            "A firewall blocks undeclared connections from services to each other and to the server."
+        )
     if first.dns_account:
         lines.append(
             f"lego will accept Let's Encrypt's terms, and obtain a certificate for *.{first.domain} "

@@ -7,6 +7,7 @@ declarations can be diffed, and a rotation or late answer needs no new resolutio
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from ipaddress import ip_network
 
 from msgspec.structs import replace
 
@@ -17,7 +18,8 @@ from gitmesh.core.data.orphans import moved_to
 from gitmesh.core.data.record_format import read_directory, read_resource
 from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
-from gitmesh.core.declare.network import build_network
+from gitmesh.core.declare.destinations import consumer_destinations, provider_destinations
+from gitmesh.core.declare.network import published_network
 from gitmesh.core.declare.relay_spec import build_relays, with_relay_port
 from gitmesh.core.declare.route_spec import (
     PortGuards,
@@ -53,6 +55,7 @@ from gitmesh.core.model.declaration import (
 from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, can_read
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.mesh import (
     Assignment,
     Json,
@@ -77,6 +80,7 @@ from gitmesh.core.resolve.bindings import (
     runtime_fields,
     waits_on_provider,
 )
+from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.fields import FieldReader, as_text
 from gitmesh.core.resolve.issuers import issuer_hosts
 from gitmesh.core.resolve.registries import registries_of
@@ -88,14 +92,15 @@ from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
 def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
     """Return every node's declaration, by node name. `resolution` must have no refusals."""
     mesh = resolution.mesh
-    network = build_network(mesh)
+    network = published_network(resolution)
     if not can_read(resolution.formats, V0_2):
         network = replace(network, renamed={})
     clients = _consumers_by_provision(resolution)
     revoked = _revoked_nodes(mesh)
-    guards = PortGuards(resolution.reader)
+    extra = extra_destinations(resolution.reader)
+    guards = PortGuards(resolution.reader, extra)
     specs = {
-        id_: _build_assignment_spec(resolution, each, clients, revoked, guards)
+        id_: _build_assignment_spec(resolution, each, clients, revoked, guards, extra=extra.get(id_, set()))
         for id_, each in sorted(mesh.assignments.items())
     }
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
@@ -131,6 +136,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             gitmesh=mesh.gitmesh,
             remotes=build_remotes_spec(resolution, name) if can_read(resolution.formats, V0_3) else None,
             backup=backups.get(name),
+            isolation=mesh.isolation if can_read(resolution.formats, V0_4) else None,
             relays=build_relays(resolution, name),
             transfers={
                 id_: each.spec for id_, each in resolution.record.transfers.items() if name in each.spec.nodes
@@ -250,6 +256,8 @@ def _build_assignment_spec(
     clients: Mapping[tuple[str, str], list[Binding]],
     revoked: Collection[str],
     guards: PortGuards,
+    *,
+    extra: set[Destination],
 ) -> AssignmentSpec:
     mesh, module = resolution.mesh, configured_module(resolution.mesh, assignment)
     builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
@@ -271,6 +279,9 @@ def _build_assignment_spec(
         for each in used_requirements(mesh, assignment)
         if (assignment.id, each.name) in resolution.bindings
     ]
+    connects = set(extra)
+    if can_read(resolution.formats, V0_4):
+        connects |= consumer_destinations(resolution.reader, own_bindings)
     return AssignmentSpec(
         as_=identity_of(assignment, None),
         directories=_build_directory_specs(
@@ -299,6 +310,8 @@ def _build_assignment_spec(
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
         guards=guards.of(assignment.id),
+        connects=tuple(sorted(connects)),
+        outbound=assignment.outbound and tuple(str(ip_network(each)) for each in assignment.outbound),
         stopped=assignment.stopped,
         health_hosts=health_hosts(resolution.reader, own_bindings, containers)
         if can_read(resolution.formats, V0_4)
@@ -448,6 +461,7 @@ def _build_consumer_spec(
         asks[SERVICE_STOPPED] = True
     if _adapter_name(provision) == "edge" and (ports := start_first_ports(reader, consumer)):
         asks[START_FIRST_PORTS] = ports
+    connects = provider_destinations(reader, client) if can_read(resolution.formats, V0_4) else set()
     return ConsumerSpec(
         to=id_,
         as_=consumer_identity(client),
@@ -455,6 +469,7 @@ def _build_consumer_spec(
         address=resolution.mesh.nodes[consumer.node].address,
         asks=asks,
         guarded=guards.asked_by(client),
+        connects=tuple(sorted(connects)),
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves
         },

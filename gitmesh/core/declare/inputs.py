@@ -26,6 +26,7 @@ from gitmesh.core.model.mesh import Module, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.routes import route_options
 
@@ -171,6 +172,12 @@ def digest_inputs(resolution: Resolution) -> Inputs:
             links[name].add(provider.node)
             if provider.module in coupled or by in by_routes:
                 links[provider.node].add(name)
+    for id_, destinations in extra_destinations(resolution.reader).items():
+        own[node_of(id_)].update(encode((id_, sorted(destinations))))
+        for to in destinations:
+            links[node_of(id_)].add(to.node)
+            if f"{to.module}@{to.node}" in by_routes:
+                links[to.node].add(node_of(id_))
     return Inputs(
         _digest_repr(_shared_inputs(resolution)),
         {

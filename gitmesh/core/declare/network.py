@@ -1,11 +1,58 @@
-"""Collect the addresses, former names and WireGuard peers of a mesh's nodes."""
+"""Collect the addresses, former names, public ports and WireGuard peers of a mesh's nodes."""
 
 from __future__ import annotations
 
+from collections import defaultdict
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.behind_proxy import EDGE_SEAT, is_on_loopback
+from gitmesh.core.model.format_versions import V0_4, can_read
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.isolation import NodeExposure, Port
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.network import Network
 from gitmesh.core.model.wireguard import PeerSpec
 from gitmesh.core.resolve.bindings import private_name
+from gitmesh.core.resolve.connections import is_port, port_destinations
+from gitmesh.core.resolve.resolver import Resolution
+
+_WEB_PORTS = frozenset((Port(80), Port(443), Port(443, "udp")))
+
+
+def published_network(resolution: Resolution) -> Network:
+    """Return the network with the nodes' public addresses and ports, if the formats have them."""
+    network = build_network(resolution.mesh)
+    if not can_read(resolution.formats, V0_4):
+        return network
+    ports, exposure = _public_ports(resolution), {}
+    for name, node in sorted(resolution.mesh.nodes.items()):
+        endpoint_host = (node.endpoint or "").rpartition(":")[0].strip("[]")
+        addresses = {node.public or "", endpoint_host} - {"", node.address}
+        # A revoked node's public address may belong to its replacement or to a stranger.
+        if node.state != "revoked" and (addresses or ports[name]):
+            exposure[name] = NodeExposure(tuple(sorted(addresses)), tuple(sorted(ports[name])))
+    return replace(network, exposure=exposure)
+
+
+def _public_ports(resolution: Resolution) -> defaultdict[str, set[Port]]:
+    mesh, edge = resolution.mesh, resolution.holders.get(EDGE_SEAT)
+    ports: defaultdict[str, set[Port]] = defaultdict(set)
+    # Sites are at the standard ports even if the edge is not, because a proxy or router forwards them.
+    site_ports = set(_WEB_PORTS)
+    for binding in filter(is_port, resolution.bindings.values()):
+        if binding.requirement.asks.get("reach") == "public":
+            opened = {Port(each.port, each.protocol) for each in port_destinations(binding)}
+            ports[binding.consumer.node] |= opened
+            if binding.consumer.id == edge:
+                site_ports |= opened
+    if edge:
+        for name in (node_of(edge), *(resolution.record.of(edge).forwarded_by or ())):
+            ports[name] |= site_ports
+    if mesh.behind_proxy and not is_on_loopback(mesh.behind_proxy):
+        for name in mesh.nodes:  # the proxy may run on any of them
+            ports[name] |= _WEB_PORTS
+    return ports
 
 
 def build_network(mesh: Mesh) -> Network:

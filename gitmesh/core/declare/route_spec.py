@@ -12,6 +12,7 @@ from gitmesh.core.model.declaration import ContainerSpec, GuardSpec, SecretHole,
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, ProviderKind, Provisioner, Tree
 from gitmesh.core.model.route import (
     OPTIONS,
@@ -103,9 +104,12 @@ def guarded_ports(reader: FieldReader, binding: Binding) -> set[int]:
 
 
 class PortGuards:
-    """The guarded ports of a mesh. A port is open to the assignments that a contract passes it to."""
+    """The guarded ports of a mesh. A port is open to the assignments that a contract passes it to.
 
-    def __init__(self, reader: FieldReader) -> None:
+    It is also open to those that have it among their `extra` destinations.
+    """
+
+    def __init__(self, reader: FieldReader, extra: Mapping[str, set[Destination]]) -> None:
         self._reader = reader
         self._sources: dict[str, dict[int, set[str]]] = {}
         self._served: dict[str, set[GuardSpec]] = {}
@@ -120,10 +124,16 @@ class PortGuards:
             if each.by in self._sources:
                 serves = mesh.modules[mesh.assignments[each.by].module].provides[each.contract.name].serves
                 for port in self._ports_in(each.by, serves):
-                    self._sources[each.by][port].add(self._address(each.consumer.id))
-                    self._served.setdefault(each.consumer.id, set()).add(
-                        GuardSpec(self._address(each.by), port)
-                    )
+                    self._admit(each.consumer.id, each.by, port)
+        for client, destinations in extra.items():
+            for to in destinations:
+                owner = f"{to.module}@{to.node}"
+                if owner != client and to.port in self._sources.get(owner, ()):
+                    self._admit(client, owner, to.port)
+
+    def _admit(self, client: str, owner: str, port: int) -> None:
+        self._sources[owner][port].add(self._address(client))
+        self._served.setdefault(client, set()).add(GuardSpec(self._address(owner), port))
 
     def asked_by(self, client: Binding) -> tuple[int, ...]:
         """Return the consumer's guarded ports that its provider may connect to."""

@@ -39,9 +39,17 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "backup.s3-lookup": V0_4,
         "rollout.then": V0_3,
         "behind-proxy": V0_4,
+        "isolation": V0_4,
     },
     KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4, "state": V0_4, "successor": V0_4},
-    KeyScope.ASSIGNMENT: {"from": V0_2, "fresh": V0_2, "restore": V0_3, "stopped": V0_4},
+    KeyScope.ASSIGNMENT: {
+        "from": V0_2,
+        "fresh": V0_2,
+        "restore": V0_3,
+        "stopped": V0_4,
+        "connects": V0_4,
+        "outbound": V0_4,
+    },
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},
     KeyScope.ROUTE: {
         "aliases": V0_3,
@@ -80,6 +88,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
 }
 
 NEW_USES: Mapping[tuple[KeyScope, str], str] = {
+    (KeyScope.MESH, "isolation"): "if it is `enforce`",
     (KeyScope.NODE, "state"): "if it is `retired`",
     (KeyScope.ASSIGNMENT, "from"): "if the service waits for the data",
     (KeyScope.ASSIGNMENT, "fresh"): "for a secret",

@@ -6,10 +6,15 @@ processes are not filtered, which covers backups, transfers, health checks and p
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 
 from msgspec import Struct
 
+from gitmesh.core.model.ids import NAME
+
+NO_OUTBOUND = "none"
+MAX_PORT = 65535
 MAX_BLOCKED = 32
 """The most blocked connections in one report."""
 
@@ -35,6 +40,35 @@ class Destination(Struct, frozen=True, order=True):
     port: int
     protocol: str = "tcp"
     module: str = ""
+
+
+class ServiceTarget(Struct, frozen=True):
+    """An entry of `connects` that names a service. An empty `node` or `port` means all of them."""
+
+    module: str
+    node: str
+    port: str
+
+    @property
+    def service(self) -> str:
+        return f"{self.module}@{self.node}" if self.node else self.module
+
+
+def parse_target(text: str) -> ServiceTarget | Destination | None:
+    """Parse `SERVICE[@NODE][:PORT-NAME]` or `node:NODE:NUMBER[/udp]`. Return None for anything else."""
+    if found := re.fullmatch(rf"({NAME})(?:@({NAME}))?(?::({NAME}))?", text):
+        return ServiceTarget(*found.groups(""))
+    found = re.fullmatch(rf"node:({NAME}):([1-9][0-9]{{0,4}})(?:/(tcp|udp))?", text)
+    if found and int(found[2]) <= MAX_PORT:
+        return Destination(found[1], int(found[2]), found[3] or "tcp")
+    return None
+
+
+def format_target(target: ServiceTarget | Destination) -> str:
+    """Return an entry of `connects`, reversing `parse_target`."""
+    if isinstance(target, ServiceTarget):
+        return f"{target.service}:{target.port}" if target.port else target.service
+    return f"node:{target.node}:{target.port}/{target.protocol}".removesuffix("/tcp")
 
 
 class NodeExposure(Struct, frozen=True):

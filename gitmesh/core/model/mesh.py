@@ -10,6 +10,7 @@ from typing import Any, Literal
 from msgspec import Struct, field
 
 from gitmesh.core.model.backup import BackupSettings
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.reference import Text
 from gitmesh.core.model.refusal import NOWHERE, At
 
@@ -491,6 +492,9 @@ class Assignment(Struct, frozen=True, dict=True):
     without: tuple[str, ...] = ()
     automatic: tuple[str, ...] = ()
     """The optional requirements that `auto_use` enables. Only a resolution's mesh has them."""
+    connects: tuple[str, ...] = ()
+    outbound: tuple[str, ...] | None = None
+    """The only address ranges outside the mesh that the service may reach; None if it is unrestricted."""
 
     @cached_property
     def id(self) -> str:
@@ -574,6 +578,7 @@ class Mesh(Struct, frozen=True):
     backup: BackupSettings | None = None
     behind_proxy: tuple[str, ...] = ()
     """The address ranges of the reverse proxy in front of the edge."""
+    isolation: Isolation = Isolation.REPORT
     notify: Mapping[str, str] = field(default_factory=dict)
     """Notification targets, by name."""
     gitmesh: str | None = None

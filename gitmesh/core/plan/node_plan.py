@@ -28,6 +28,7 @@ from gitmesh.core.model.declaration import (
 )
 from gitmesh.core.model.dependencies import sort_by_dependency, unmet_dependencies
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.core.model.paths import innermost_folder
@@ -40,6 +41,7 @@ from gitmesh.core.plan.compare import (
     decide_container_action,
     differing_keys,
 )
+from gitmesh.core.plan.path_plan import path_steps
 
 _ACTION_VERBS = {
     ContainerAction.START: Verb.START,
@@ -118,7 +120,7 @@ def plan_node(
     images = _images_used(previous.values())
     planned = []
     for each in (*sorted(previous.keys() - current.keys()), *_sort_providers_first(current)):
-        steps = [*secrets.pop(each, ()), *accepted.get(each, ())]
+        steps = [*secrets.pop(each, ()), *accepted.get(each, ()), *path_steps(old, new, each)]
         steps += [*_assignment_steps(change, previous.get(each), current.get(each)), *waits.get(each, ())]
         if each in current:
             pulled = _images_used([current[each]]) - images
@@ -148,6 +150,9 @@ def _plan_node_settings(change: _NodeChange, secrets: Mapping[str, list[Step]]) 
             steps.append(Step(Verb.CHANGE_NODE, "name", why))
         if old.name != new.name:
             steps.append(Step(Verb.CHANGE_NODE, "mesh", (f"{old.name} to {new.name}",)))
+        if old.isolation != new.isolation and Isolation.ENFORCE in (old.isolation, new.isolation):
+            effect = "blocked" if new.isolation is Isolation.ENFORCE else "no longer blocked"
+            steps.append(Step(Verb.CHANGE_NODE, "isolation", (f"undeclared connections are {effect}",)))
         if old.gitmesh != new.gitmesh:
             release = "the installed release" if new.gitmesh is None else new.gitmesh
             steps.append(Step(Verb.CHANGE_NODE, "gitmesh", (f"to {release}",)))
@@ -516,7 +521,8 @@ def _consumer_steps(
         elif to not in before:
             yield Step(_consumer_verb(after[to]), to, (after[to].as_,))
         else:
-            keys = tuple(changed_keys(replace(before[to], moved=after[to].moved), after[to]))
+            comparable = replace(before[to], moved=after[to].moved, connects=after[to].connects)
+            keys = tuple(changed_keys(comparable, after[to]))
             if after[to].secret in change.renewed:
                 keys += (f"secret {after[to].secret}",)
             if keys:

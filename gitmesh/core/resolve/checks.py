@@ -18,6 +18,7 @@ from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
 from gitmesh.core.resolve.bucket_switches import check_bucket_switches
+from gitmesh.core.resolve.connections import check_connections
 from gitmesh.core.resolve.edge_certificates import check_edge_certificates
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
@@ -221,6 +222,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     # Limits of the nodes' release, and permissions.
     check_newer_keys,
     check_backup_exclusions,
+    check_connections,
     check_grants,
     check_switched_ports,
     check_addresses,

@@ -1,0 +1,56 @@
+"""Set an assignment's `connects` and `outbound` keys from the command line."""
+
+from __future__ import annotations
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit
+from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.isolation import NO_OUTBOUND, Isolation
+from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.resolve.connections import outbound_problem, target_problem
+
+_EVERYWHERE = ("0.0.0.0/0", "::/0")
+
+
+def is_connection_key(module: Module, key: str) -> bool:
+    """Return whether `set` treats `key` as one of these keys. A requirement with that name has priority."""
+    return key.removesuffix("+") in ("connects", "outbound") and key not in module.requires
+
+
+def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> MeshEdit:
+    """Return the edit that replaces a list, extends it if `key` ends in `+`, or removes it for None."""
+    mesh, name = draft.checkout.mesh, key.removesuffix("+")
+    assignment = mesh.assignments[id_]
+    if value is None or (key, value) == ("outbound", "any"):
+        draft.drop([name])
+        return draft_edit(draft, id_)
+
+    if (key, value) == ("outbound", NO_OUTBOUND):
+        draft.put([name], NO_OUTBOUND)
+    else:
+        entries = _valid_entries(mesh, name, value)
+        if key == "connects+":
+            entries = [*assignment.connects, *entries]
+        elif key == "outbound+":
+            entries = [*(_EVERYWHERE if assignment.outbound is None else assignment.outbound), *entries]
+        draft.put([name], list(dict.fromkeys(entries)))
+
+    notes = []
+    if name == "outbound" and mesh.isolation is Isolation.REPORT:
+        notes.append("warning: other traffic is only reported until mesh.yaml sets `isolation: enforce`")
+    return draft_edit(draft, id_, notes)
+
+
+def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
+    """Return the items of a list, or of text with commas. Raises `UsageError`."""
+    items = value if isinstance(value, list) else str(value).strip("[]").split(",")
+    entries = [str(each).strip() for each in items]
+    for entry in entries:
+        if not entry:
+            raise UsageError(f"`{name}` has an empty entry\n  to remove the key, pass --unset {name}")
+        if name == "outbound" and (problem := outbound_problem(entry)):
+            raise UsageError(f"outbound: `{entry}`: {problem}\n  or pass outbound=none or outbound=any")
+        if name == "connects" and (found := target_problem(mesh, entry)):
+            message, fix = found
+            raise UsageError(f"connects: `{entry}`: {message}\n  {fix.text}")
+    return entries
