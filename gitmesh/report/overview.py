@@ -26,6 +26,7 @@ from gitmesh.report import status as by_node
 from gitmesh.report.backups import backup_summary
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node, without_node
 from gitmesh.report.hint import Hint
+from gitmesh.report.newer_images import image_notes
 from gitmesh.report.node_details import node_lines
 from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.safe import safe
@@ -344,6 +345,8 @@ def render(
     for warning in status.warnings:
         if warning not in status.redundant_warnings:
             notes += _labelled("warning", warning, screen)
+    for note in image_notes(status):
+        notes += _labelled("note", note, screen)
     details = list(screen.wrap(_deploy_line(overview), indent=2))
     if lists_nodes:
         details += node_lines(status, overview.states, ssh, screen)

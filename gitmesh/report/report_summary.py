@@ -74,6 +74,7 @@ def read_report(
         notes=notes,
         backups=report.backups or BackupReport(),
         capacity=report.capacity,
+        images=report.images or (),
         transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},
         leaving=tuple(f"{module}@{report.node}" for module in sorted(unassigned)),
         failures=failures_of(report, assignments, vault),

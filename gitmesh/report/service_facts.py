@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.resolve.uniqueness import normalise_name
 
@@ -19,6 +20,20 @@ class ServiceFacts(Struct, frozen=True):
     images: Mapping[str, str] = field(default_factory=dict)
     pinned_tags: Mapping[str, str] = field(default_factory=dict)
     """The tag that the digest selects, for each image whose tag was edited."""
+    newer: Mapping[str, ImageFinding] = field(default_factory=dict)
+    """The findings of the weekly image check, by container."""
+
+    def describe_updates(self) -> str:
+        """Return the newer tags, or an empty string."""
+        updates = []
+        for container, finding in self.newer.items():
+            if finding.update == tag_of(self.images[container]):
+                updates.append("new build")
+            elif finding.update:
+                updates.append(finding.update)
+            elif finding.major:
+                updates.append(f"{finding.major} (major)")
+        return ", ".join(dict.fromkeys(updates))
 
     def selected_images(self) -> dict[str, str]:
         """Return each container's image, named with the tag that its digest selects."""

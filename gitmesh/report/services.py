@@ -31,6 +31,7 @@ class Service(Struct, frozen=True, rename="kebab"):
     """The Unix time of the newest restore point."""
     reported: str = APPLIED
     """The state in the node's report, which `state` refines."""
+    update: str = ""
 
     @property
     def json_state(self) -> str:
@@ -42,6 +43,8 @@ class Service(Struct, frozen=True, rename="kebab"):
     def as_json(self) -> Json:
         fields = to_builtins(self)
         del fields["reported"]
+        if not self.update:
+            del fields["update"]
         return fields | {"state": self.json_state, "overdue": self.state == OVERDUE}
 
 
@@ -63,6 +66,7 @@ def services_of(overview: Overview) -> list[Service]:
                     reported=state,
                     urls=facts.urls,
                     images=images,
+                    update=facts.describe_updates(),
                     version=", ".join(dict.fromkeys(map(tag_of, images.values()))),
                     last_backup=points[-1].time if points else None,
                 )
@@ -75,5 +79,6 @@ def service_table(services: Iterable[Service], now: int, screen: Screen) -> Iter
     rows = []
     for each in services:
         backup = format_ago(each.last_backup, now) if each.last_backup else ""
-        rows.append((each.module, each.node, each.state, " ".join(each.urls), each.version, backup))
+        version = f"{each.version} -> {each.update}" if each.update else each.version
+        rows.append((each.module, each.node, each.state, " ".join(each.urls), version, backup))
     return screen.table(("SERVICE", "NODE", "STATE", "URL", "VERSION", "LAST BACKUP"), rows)

@@ -11,6 +11,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.core.model.transfer import TransferPhase
@@ -94,6 +95,7 @@ class NodeStatus(Struct, frozen=True):
     leaving: Sequence[str] = ()
     """The assignments that the node still has, although the deployment removed or moved them."""
     capacity: Capacity | None = None
+    images: Sequence[ImageFinding] = ()
     transfers: Mapping[str, TransferPhase] = field(default_factory=dict)
 
     @property
@@ -288,6 +290,10 @@ def format_age(seconds: int) -> str:
     return f"{seconds} s"
 
 
+def _newer_images_json(facts: ServiceFacts) -> dict[str, Json]:
+    return {"newer-images": encode(facts.newer)} if facts.newer else {}
+
+
 def as_json(status: MeshStatus) -> Json:
     """Return the per-node part of version 1 of schemas/status.json."""
     return {
@@ -309,6 +315,7 @@ def as_json(status: MeshStatus) -> Json:
                     assignment: {
                         "state": state,
                         "urls": list(status.services.get(assignment, ServiceFacts()).urls),
+                        **_newer_images_json(status.services.get(assignment, ServiceFacts())),
                         "why": list(node.why.get(assignment, ())),
                         "remarks": list(node.remarks.get(assignment, ())),
                     }

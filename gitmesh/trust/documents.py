@@ -12,6 +12,7 @@ from msgspec import Struct
 from gitmesh.core.model.backup import BackupReport
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.frozen_text import parse_purged, purged_message
+from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.trust.envelope import DocumentKind
@@ -483,6 +484,7 @@ class Report(Struct, frozen=True):
     transfers: Mapping[str, TransferProgress] | None = None
     backups: BackupReport | None = None
     capacity: Capacity | None = None
+    images: tuple[ImageFinding, ...] | None = None
     blocked: tuple[BlockedConnection, ...] | None = None
 
     def works(self, assignment: str) -> bool:

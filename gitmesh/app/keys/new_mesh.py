@@ -102,6 +102,8 @@ def _render_mesh_yaml(options: InitOptions) -> str:
         f"origin: {render(options.origin)}\nmailbox: {render(options.mailbox)}\n\n"
         "# The gitmesh release that nodes run. Raise it after upgrading them to enable newer features.\n"
         f"gitmesh: {render(__version__)}\n\n"
+        "# Check weekly for newer images, and show them in `gitmesh status`. This updates nothing.\n"
+        "check-images: true\n\n"
         f"domain: {render(options.domain)}\n"
     )
 

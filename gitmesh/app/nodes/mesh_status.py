@@ -37,6 +37,7 @@ from gitmesh.repo.git.run import Access, RemoteError, RepoError
 from gitmesh.repo.git.transport import fetch, without_credentials
 from gitmesh.report.expiry import Expiry, first_expired, stages_within
 from gitmesh.report.from_format1 import describe_wait
+from gitmesh.report.newer_images import with_findings
 from gitmesh.report.report_summary import (
     active_pause,
     pause_condition,
@@ -360,6 +361,7 @@ def status_of(
     if expiry := first_expired(expiries, now):
         message = f"has expired, so nodes keep running their last accepted deploy: {expiry.command}"
         conditions.append(Condition(expiry.what, Reason.EXPIRED, message, Severity.FAILED, expiry.at))
+    images = next((each.images for each in nodes if vault and each.node == vault.node), ())
     return MeshStatus(
         mesh=mesh.name,
         seq=head.deploy.seq,
@@ -378,7 +380,7 @@ def status_of(
         vault=published.record.holders.get("mesh-vault", ""),
         controller=published.record.holders.get("mesh-controller", ""),
         issued=head.deploy.issued,
-        services=service_facts(declared.values()),
+        services=with_findings(service_facts(declared.values()), images),
         lacks_backup_settings=mesh.backup is None,
     )
 

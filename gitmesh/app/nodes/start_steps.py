@@ -58,7 +58,9 @@ _GIT_SETTINGS = {
 }
 
 
-def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) -> Iterator[ShellStep]:
+def start_steps(
+    first: FirstMachine, survey: Survey, key_backup: Path | None, pin_images: ShellStep
+) -> Iterator[ShellStep]:
     """Yield the setup steps that remain. `key_backup` is a folder for a second copy of the keys.
 
     Once main is pushed, the clone belongs to the operator, whose changes are never committed.
@@ -87,6 +89,7 @@ def start_steps(first: FirstMachine, survey: Survey, key_backup: Path | None) ->
         yield from _enrol_steps(first)
     yield loopback_step(first)
     if not pushed:
+        yield pin_images
         yield from _assign_steps(first)
         commit = f"git diff --cached --quiet || git commit -qm 'Create the mesh on {first.node}'"
         yield ShellStep(

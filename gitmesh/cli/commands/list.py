@@ -40,7 +40,7 @@ def list_services(
 
     Pass the NAME of a node, module or assignment to list only its services. States and backups come from the
     nodes' signed reports. VERSION is the image tag in the current deployment; a service that is not healthy
-    may still run the previous image.
+    may still run the previous image. An arrow points to a newer image that the weekly check found.
 
     Exits with 0 even if a service has failed. Run `gitmesh status` for causes and fixes.
     """

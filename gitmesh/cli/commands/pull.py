@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     help="Stop this PostgreSQL module or assignment and upgrade its data to the new major version.",
 )
 @click.option("--transfer", hidden=True, help="Run the worker of this data transfer, as its service does.")
+@click.option("--check-images", is_flag=True, hidden=True, help="Run the image check, as its service does.")
 @verbose_option
 @make_format_option(*FORMS)
 def pull(
@@ -54,6 +55,7 @@ def pull(
     ending: tuple[str, ...],
     upgraded: str | None,
     transfer: str | None,
+    check_images: bool,
     verbose: bool,
     form: str,
 ) -> None:
@@ -71,6 +73,11 @@ def pull(
         work_on_transfer(root, transfer, lambda line: click.echo(safe(line)))
         return
     now = int(time.time())
+    if check_images:
+        from gitmesh.app import image_check
+
+        image_check.check_images(root, now)
+        return
     progress = log_periodically(journal.journal_line(journal.NOTICE, "") if form == "journal" else "")
     try:
         result = pull_once(root, retry, ending, timed=form == "journal", progress=progress)

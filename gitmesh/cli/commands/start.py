@@ -22,6 +22,7 @@ from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.nodes.ufw import ufw_step
 from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
+from gitmesh.app.start_images import PinImagesStep
 from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model import wireguard
@@ -133,7 +134,8 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
             print_step(rules)
         else:
             offer_firewall_step(rules, yes=yes)
-    _run_or_preview(list(start_steps(first, survey, copy and copy.absolute())), dry_run)
+    pin_images = PinImagesStep(place=first.folder, host=first.host)
+    _run_or_preview(list(start_steps(first, survey, copy and copy.absolute(), pin_images)), dry_run)
     if is_restored(survey) and not dry_run:
         # Do not wait: status reports other nodes as failed until they agree with the vault again.
         click.echo(f"\n{first.node} is restored. Other nodes may be reported as failed for a few pulls.")

@@ -494,6 +494,8 @@ class Declaration(Struct, frozen=True):
     remotes: RemotesSpec | None = None
     relays: tuple[RelaySpec, ...] = ()
     """The ports to forward once the edge has left this node."""
+    check_images: bool = False
+    """Whether this node runs the weekly check for newer images."""
     isolation: Isolation | None = None
     """None in formats before 0.4.0, which declare no connections."""
     exposure: Mapping[str, NodeExposure] = field(default_factory=dict)

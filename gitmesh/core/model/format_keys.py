@@ -39,6 +39,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "backup.s3-lookup": V0_4,
         "rollout.then": V0_3,
         "behind-proxy": V0_4,
+        "check-images": V0_4,
         "isolation": V0_4,
     },
     KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4, "state": V0_4, "successor": V0_4},

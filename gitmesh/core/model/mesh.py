@@ -578,6 +578,7 @@ class Mesh(Struct, frozen=True):
     backup: BackupSettings | None = None
     behind_proxy: tuple[str, ...] = ()
     """The address ranges of the reverse proxy in front of the edge."""
+    check_images: bool = False
     isolation: Isolation = Isolation.REPORT
     notify: Mapping[str, str] = field(default_factory=dict)
     """Notification targets, by name."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.provides import edge_api_locations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
+from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.mesh import Module, ProviderKind
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.model.schedule import RELEASE
@@ -25,6 +26,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
             if (key := f"backup.{name}") in KEY_RELEASES[KeyScope.MESH]:
                 use = f"the mesh uses `{key}`"
                 yield from gate.check(KeyScope.MESH, key, "mesh.yaml", use, at.child(name))
+    if mesh.check_images:
+        at = At("mesh.yaml", (CHECK_IMAGES,))
+        yield from gate.check(KeyScope.MESH, CHECK_IMAGES, "mesh.yaml", f"the mesh uses `{CHECK_IMAGES}`", at)
     if mesh.rollout and mesh.rollout.labels[1:]:
         at = At("mesh.yaml", ("rollout", "then"))
         yield from gate.check(KeyScope.MESH, "rollout.then", "mesh.yaml", "the mesh uses `rollout.then`", at)

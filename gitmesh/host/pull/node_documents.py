@@ -11,6 +11,7 @@ from gitmesh.core.model.codec import DecodeError, decode, encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.format_versions import release_to_record
+from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Phase
 from gitmesh.core.model.transfer import TransferProgress
@@ -156,6 +157,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
         "keys": result.keys,
+        **({"images": encode(result.images)} if result.images else {}),
         **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
         **({} if result.remotes is None else {"remotes": encode(result.remotes)}),
@@ -230,6 +232,7 @@ def sign_outgoing(
             conditions=_conditions_if_supported(content),
             backups=decode(BackupReport, content["backups"]) if "backups" in content else None,
             keys=content.get("keys") or None,
+            images=tuple(decode(ImageFinding, each) for each in content.get("images", ())) or None,
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
             capacity=capacity,

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from gitmesh.core.model.backup import BackupReport
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.dependencies import Dependency
+    from gitmesh.core.model.image_check import ImageFinding
     from gitmesh.core.model.transfer import TransferProgress
     from gitmesh.host.apply.result import ApplyResult
     from gitmesh.trust.documents import (
@@ -71,6 +72,7 @@ class PullResult(Struct):
     remotes: ReportedRemotes | None = None
     backups: BackupFindings | None = None
     """None if the pull ended before it looked at backups."""
+    images: tuple[ImageFinding, ...] = ()
 
     def add(self, *notes: Notes) -> None:
         """Append the steps' changes and remarks. Failures are added with the conditions instead."""

@@ -17,6 +17,7 @@ from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.unused import check_unread, consumed_fields
+from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Module, Node, ValueLayers
 from gitmesh.core.model.refusal import (
@@ -217,6 +218,7 @@ class _CommitLoader:
             backup=backup_of(settings),
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
+            check_images=settings.get(CHECK_IMAGES, False),
             rollout=rollout_of(settings),
             notify=notify_of(settings),
             gitmesh=settings.get("gitmesh"),

@@ -19,6 +19,7 @@ from gitmesh.report import plan, what_if
 from gitmesh.report.backups import backups_are_off, backups_of, format_size
 from gitmesh.report.causes import Cause, fold_causes, subject_node
 from gitmesh.report.graph import build_graph
+from gitmesh.report.newer_images import image_notes
 from gitmesh.report.nodes import capacity_figures
 from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands
 from gitmesh.report.safe import safe
@@ -39,6 +40,7 @@ _POLICY = (
 _FILTERS = (
     backups_are_off,
     capacity_figures,
+    image_notes,
     collapse_remarks,
     describe_cause,
     describe_losses,

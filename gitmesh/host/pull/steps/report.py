@@ -23,6 +23,7 @@ from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull import conditions, to_format1
 from gitmesh.host.pull.conditions import PullFinding
 from gitmesh.host.pull.git_disk import maintain_git_reserve
+from gitmesh.host.pull.image_check import follow_image_check
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import last_reported, outgoing_documents
 from gitmesh.host.pull.node_rollout import proven_here
@@ -69,6 +70,7 @@ def report(
         _add_step_results(node, result, work)
         found += _collect_findings(node, work, surroundings)
         found += _check_release(node, result, work.admitted.bundle.declaration.gitmesh)
+        follow_image_check(node, result, is_enabled=work.admitted.bundle.declaration.check_images)
     elif verified.paused is not None:
         result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error

@@ -1,0 +1,42 @@
+"""Match the weekly image check with the deployed images, and describe the result. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_check import ImageFinding
+from gitmesh.report.safe import safe
+from gitmesh.report.service_facts import ServiceFacts
+from gitmesh.report.status import MeshStatus
+from gitmesh.report.wording import join_with_and
+
+
+def with_findings(
+    services: Mapping[str, ServiceFacts], findings: Iterable[ImageFinding]
+) -> dict[str, ServiceFacts]:
+    """Add the findings about images that are still deployed."""
+    by_image = {(each.module, each.digest): each for each in findings}
+    matched = {}
+    for id_, facts in services.items():
+        newer = {}
+        for container, image in facts.images.items():
+            if finding := by_image.get((module_of(id_), image.partition("@")[2])):
+                newer[container] = finding
+        matched[id_] = replace(facts, newer=newer)
+    return matched
+
+
+def image_notes(status: MeshStatus) -> Iterator[str]:
+    """Yield at most two notes: the modules with a routine update, and those that could not be checked."""
+    findings: list[ImageFinding] = []
+    for node in status.nodes:
+        for id_ in sorted(node.assignments.keys() & status.services.keys()):
+            findings += status.services[id_].newer.values()
+    if outdated := sorted({each.module for each in findings if each.update}):
+        yield f"newer images are available for {join_with_and(outdated)}: gitmesh image update"
+    if problems := {each.module: each.problem for each in findings if each.problem}:
+        modules = sorted(problems)
+        yield f"could not check {join_with_and(modules)} for newer images: {safe(problems[modules[0]])}"
