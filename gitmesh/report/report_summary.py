@@ -14,6 +14,7 @@ from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.core.model.record import Record
+from gitmesh.report.blocked import blocked_remarks
 from gitmesh.report.causes import silent_nodes
 from gitmesh.report.from_format1 import (
     conditions_of,
@@ -57,7 +58,8 @@ def read_report(
     for id_, state, text in states_of(report, assignments, vault, is_current=is_current):
         if id_ in assignments and states.setdefault(id_, state) == state:
             why.setdefault(id_, []).append(text)
-    remarks, notes = group_remarks([*_remarks(report, record, now), *notes], assignments)
+    blocked = blocked_remarks(report, assignments, record)
+    remarks, notes = group_remarks([*_remarks(report, record, now), *blocked, *notes], assignments)
     conditions = _trusted_conditions(
         conditions_of(report, vault), report.node, assignments, record, is_current=is_current
     )

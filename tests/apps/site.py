@@ -41,6 +41,7 @@ printf 'ControlMaster auto\\nControlPath ~/.ssh/%%C\\nControlPersist yes\\n' >> 
 gitmesh init hellas --name hellas --domain {DOMAIN} --forge bare --origin ssh://git@{NODE}{REPO} \\
     --approve merge --node {NODE} --address {ADDRESS}
 cd hellas && git init --object-format=sha1 -b main && git remote add origin ssh://git@{NODE}{REPO}
+echo 'isolation: enforce' >> mesh.yaml
 gitmesh genesis
 gitmesh node add {NODE} --public {NODE}.{DOMAIN} --on .
 gitmesh assign gitmesh-git {NODE} --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh

@@ -124,6 +124,7 @@ def edit(random: Random, files: Documents, deployed: Resolution) -> str:
         "sign-in": lambda: toggle(app["values"], "web.sign-in", True),
         "sign-in port": lambda: files["assignments/n1/gate.yaml"]["place"].update(http=30000 + number),
         "certificate": lambda: toggle(app["values"], "web.certificate", "relay"),
+        "connects": lambda: toggle(app, "connects", [random.choice(["app", "second", f"node:{name}:22"])]),
         "label": lambda: toggle(node, "labels", ["big"]),
         "assign": lambda: files.setdefault(target, app_file(random)),
         "unassign": lambda: files.pop(path) if "/n4/" not in path else None,

@@ -49,7 +49,7 @@ done > /run/memory
 
 
 def set_up(booted: Lab) -> None:
-    password = password_in(run_on_laptop(booted, f"{START} --yes && {ADD} --yes").said)
+    password = password_in(run_on_laptop(booted, f"{START} --isolation enforce --yes && {ADD} --yes").said)
     booted[LAPTOP].run("tee", "/root/.netrc", given=f"machine {SITE} login admin password {password}\n")
     join = code_blocks((PROJECT / "docs/tutorial/second-node.md").read_text())[0].splitlines()[0]
     run_on_laptop(booted, f"cd example && echo y | script -qec '{join}' /dev/null")

@@ -38,7 +38,7 @@ _LOAD = PROJECT / "tests/lab/programs/request_load.py"
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
-        run_on_laptop(made, f"{START} --yes")
+        run_on_laptop(made, f"{START} --isolation enforce --yes")
         run(made, "git config user.name operator && git config user.email operator@example.org")
         yield made
 

@@ -66,7 +66,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     ):
         (lab[LAPTOP].home / "token").write_text(gitea.create_token(*SETUP_SCOPES))
         (lab[LAPTOP].home / "status-token").write_text(gitea.create_token("write:repository"))
-        run_on_laptop(lab, f"{START} --yes")
+        run_on_laptop(lab, f"{START} --isolation enforce --yes")
         # The lab has no package index, so jobs use the gitmesh under test.
         yield Scene(lab, gitea, ActionsRunner(gitea, folder / "jobs", skip=["Install gitmesh"]))
 

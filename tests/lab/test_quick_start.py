@@ -138,7 +138,7 @@ def sign_in(booted: Lab, site: str, password: str) -> None:
 @pytest.mark.integration
 def test_start_and_add_lead_to_a_working_sign_in(booted: Lab, capsys: pytest.CaptureFixture[str]) -> None:
     began = time.monotonic()
-    output = run_on_laptop(booted, f"{START} --yes").said
+    output = run_on_laptop(booted, f"{START} --isolation enforce --yes").said
     started = time.monotonic()
     output += run_on_laptop(booted, f"{ADD} --yes").said
     with capsys.disabled():

@@ -83,7 +83,7 @@ class Site:
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with backup_site(tmp_path_factory.mktemp("lab") / "machines") as booted:
-        run_on_laptop(booted, f"{START} --yes")
+        run_on_laptop(booted, f"{START} --isolation enforce --yes")
         for line in (
             f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]}",
             "git add -A && git commit -m 'Add a node' && git push",

@@ -54,7 +54,7 @@ def start_visitors(booted: Lab) -> None:
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
-        run_on_laptop(made, f"{START} --yes")
+        run_on_laptop(made, f"{START} --isolation enforce --yes")
         run(made, "git config user.name operator; git config user.email operator@example.org")
         run(made, f"gitmesh node add {SECOND} --on root@{made.addresses[SECOND]}; {SYNC} --commit")
         create_project(made[LAPTOP])

@@ -159,7 +159,7 @@ def mount_data_disks(scene: Scene) -> None:
 
 
 def create_mesh(scene: Scene) -> None:
-    run_on_laptop(scene.lab, f"{START} --yes")
+    run_on_laptop(scene.lab, f"{START} --isolation enforce --yes")
     for module, file in (("sso", "sso-password"), ("gitea", "password")):
         (scene.lab[LAPTOP].home / file).write_text(password_in(scene.run(f"gitmesh add {module} --yes")))
     for name in (SECOND, SUCCESSOR):

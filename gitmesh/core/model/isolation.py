@@ -90,3 +90,5 @@ class BlockedConnection(Struct, frozen=True):
     protocol: str
     node: str | None = None
     container_of: str | None = None
+    enforced: bool | None = None
+    """Whether the node rejects such connections, instead of only recording them."""
