@@ -24,7 +24,7 @@ class PinImagesStep(ShellStep, frozen=True, kw_only=True):
     place: Path
     host: str
     script: str = ""
-    purpose: str = "Pin the newest supported images of PostgreSQL and Caddy, if the registry is reachable."
+    purpose: str = "Use the newest supported images of PostgreSQL and Caddy, if the registry is reachable."
 
     def run(self) -> str:
         checkout = open_mesh(self.place, quiet=True)

@@ -143,8 +143,14 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     ports = [each.partition("/") for each in config.get("ExposedPorts") or {}]
     numbers = sorted(int(number) for number, _, kind in ports if number.isdecimal() and kind in ("", "tcp"))
     architectures = sorted(builds) or [str(document.get("architecture"))]
-    user = str(config.get("User") or "")
-    return RemoteImage(digest, user, tuple(numbers), tuple(architectures), config, _build_date(document))
+    return RemoteImage(
+        digest=digest,
+        user=str(config.get("User") or ""),
+        ports=tuple(numbers),
+        architectures=tuple(architectures),
+        config=config,
+        built=_build_date(document),
+    )
 
 
 def _build_date(document: Mapping[str, Json]) -> date | None:

@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from gitmesh.app.image_updates import bundled_images
+from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.model.image_versions import is_downgrade
 from gitmesh.images.tags import major_numbers, newest
 from tests.real import PROJECT
@@ -44,3 +46,9 @@ def test_commit_hashes_are_not_ordered(form):
 def test_dates_are_ordered_and_hashes_are_not_build_numbers():
     assert newest("bookworm-20240101", ["bookworm-20250203"], 0) == "bookworm-20250203"
     assert newest("1.4.0-2", ["1.4.0-3", "1.4.0-9310452"], 0) == "1.4.0-3"
+
+
+def test_every_bundled_image_is_within_its_supported_versions() -> None:
+    for module in shipped_modules():
+        for line in bundled_images(module):
+            assert line.versions and line.tag in line.versions, (module, line.image)

@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.nodes.install import VENV
+from gitmesh.host.pull.image_check import STATE_FILE
 from tests.lab.debian import bare_debian, offer_packages
 from tests.lab.enclosure import CommandResult
 from tests.lab.lab import Lab, lab
@@ -148,6 +149,14 @@ def test_start_and_add_lead_to_a_working_sign_in(booted: Lab, capsys: pytest.Cap
     assert not booted[SERVER].shell("find /etc /root /srv -name root.key -o -name recovery.age")
     prose = re.sub(r"(?m)^\S*[$#] .*", "", output)
     assert not re.findall(r"\b(?:seat|pin|record|mailbox|epoch|genesis)\b", prose)
+
+
+def test_the_image_check_runs_in_its_own_unit(booted: Lab) -> None:
+    """A due check replaces an invented finding, because the lab's images are current."""
+    state = '{"due": 0, "findings": [{"module": "invented", "digest": "", "update": "2"}]}'
+    booted[SERVER].shell(f"test -e /{STATE_FILE} && echo '{state}' > /{STATE_FILE} && gitmesh pull")
+    booted[SERVER].shell(f"timeout 50 sh -c 'while grep -q invented /{STATE_FILE}; do sleep 1; done'")
+    assert '"findings":[]' in booted[SERVER].shell(f"cat /{STATE_FILE}")
 
 
 def test_laptop_inspects_and_restarts_a_service(booted: Lab) -> None:
