@@ -46,7 +46,17 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("pin gitea@athens nothing ", []),
         (
             "set gitea@athens ",
-            ["env.", "limits.cpus", "limits.memory", "limits.nofile", "title", "web.name", "workers"],
+            [
+                "connects",
+                "env.",
+                "limits.cpus",
+                "limits.memory",
+                "limits.nofile",
+                "outbound",
+                "title",
+                "web.name",
+                "workers",
+            ],
         ),
         ("set gitea@athens w", ["web.name", "workers"]),
         ("assign ", ["caddy", "gitea", "gitmesh-vault", "postgres"]),

@@ -85,6 +85,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
         house = LabMesh(booted)
         house.prepare()
         house.sh(INIT + "gitmesh assign mariadb delphi; systemctl start gitmesh.timer", folder="~")
+        house.sh("echo 'isolation: enforce' >> mesh.yaml")
         published = Registry(booted).publish_all(wanted)
         for name, reference in published.items():
             house.use_image(name, reference)

@@ -66,6 +66,7 @@ def set_up(booted: Lab) -> LabMesh:
         Registry(booted).publish_all(images | {"notes/notes:1": next(iter(images.values()))}).values()
     )
     house.sh(INIT.replace("systemctl disable --now gitmesh.timer\n", ""), folder="~")
+    house.sh("echo 'isolation: enforce' >> mesh.yaml")
     house.use_image(POSTGRES, old)
     house.sh(
         f"echo {old} {new} >.git/images && git add -A && git commit -qm First && git push -qu origin main"
