@@ -1,4 +1,4 @@
-"""Set an environment variable or a certificate to a secret that reaches its node through the vault."""
+"""Set an environment variable, certificate or client secret, which reaches its node through the vault."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.route import is_certificate_key
+from gitmesh.core.resolve.assignment_schema import is_secret_parameter
 from gitmesh.trust.secret import Secret
 
 
@@ -34,9 +34,9 @@ def set_secret_variable(
     module = require_module(checkout.mesh, module_of(owner))
     check_setting_key(checkout.mesh, module, key)
     parsed = setting_key(module, key)
-    if not (parsed.section == "env" if parsed else is_certificate_key(checkout.mesh, module, key)):
+    if not (parsed.section == "env" if parsed else is_secret_parameter(checkout.mesh, module, key)):
         raise UsageError(
-            "--secret applies only to env.NAME and ROUTE.certificate",
+            "--secret applies only to env.NAME, ROUTE.certificate and sso.client-secret",
             "gitmesh hand NAME  # for a module's own secret",
         )
     # Reuse the name of the value that is being replaced, but never one that something else reads.

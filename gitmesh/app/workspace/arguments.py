@@ -20,9 +20,9 @@ from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
-from gitmesh.core.model.route import OPTIONS, has_options, is_certificate_key, with_sign_in
+from gitmesh.core.model.route import OPTIONS, has_options, with_sign_in
 from gitmesh.core.model.wording import first_and_more
-from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
+from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_parameter, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.setting_checks import setting_problem
 from gitmesh.repo.load.assignments import PLACED
@@ -255,7 +255,7 @@ def describe_setting(mesh: Mesh, module: Module, key: str) -> str:
 def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> None:
     """Raise UsageError if `key` takes the name of a handed secret and `value` is not such a name."""
     is_secret = key in module.requires and is_handed(module.requires[key])
-    if (is_secret or is_certificate_key(mesh, module, key)) and str(value) not in mesh.handed:
+    if (is_secret or is_secret_parameter(mesh, module, key)) and str(value) not in mesh.handed:
         raise UsageError(
             f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
             f"{_quote_names(sorted(mesh.handed)) or 'none'}",

@@ -37,7 +37,7 @@ from gitmesh.app.workspace.save_edits import Changes, MeshEdit, edit_errors
 from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
-from gitmesh.core.model.route import is_certificate_key
+from gitmesh.core.resolve.assignment_schema import is_secret_parameter
 from gitmesh.core.resolve.resolver import used_requirements
 from gitmesh.core.resolve.stops import DEPLOYING_SEATS
 from gitmesh.repo.load.assignments import without_empty_sections
@@ -145,7 +145,7 @@ def set_assignment_value(
         if not draft.has_entry("values", key):
             check_setting_key(checkout.mesh, module, key)
         draft.drop(["values", key])
-    elif isinstance(value, dict) and "secret" in value and is_certificate_key(checkout.mesh, module, key):
+    elif isinstance(value, dict) and "secret" in value and is_secret_parameter(checkout.mesh, module, key):
         draft.put(["values", key], value["secret"])  # the same edit supplies this secret
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
@@ -186,7 +186,7 @@ def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdi
     before = edit.checkout
     settings = (one for each in before.assignments_of(module.name) for one in settings_of(before.mesh, each))
     names = {each.secret for each in settings if each.key.text == key and each.secret}
-    if is_certificate_key(before.mesh, module, key):
+    if is_secret_parameter(before.mesh, module, key):
         names = {str(each.values.get(key)) for each in before.assignments_of(module.name)}
     files = {**before.files, **edit.changes} if names else {}
     unused = {

@@ -10,6 +10,7 @@ from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
+from gitmesh.core.model.oidc_client import client_settings
 from gitmesh.core.model.route import OPTIONS
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 from gitmesh.core.resolve.grants import possible_grants
@@ -59,6 +60,8 @@ def _value_headings(mesh: Mesh, module: Module) -> dict[str, str]:
         name, _, ask = key.partition(".")
         if ask in OPTIONS and module.requires[name].contract == "route":
             continue  # so many rarely used headings would bury the others
+        if ask in client_settings(mesh.contracts.get(module.requires[name].contract)):
+            continue
         handed = is_handed(module.requires[name])
         kind = schema.get("format") or schema.get("type")
         found[key] = "name of a handed secret" if handed else kind if isinstance(kind, str) else "value"

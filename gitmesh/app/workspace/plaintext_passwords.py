@@ -13,7 +13,7 @@ from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, sort_refusals
-from gitmesh.core.resolve.assignment_schema import is_handed
+from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_parameter
 
 AS_HANDED = "declare it in the module as `{module: secret, source: operator}`"
 _LOGIN = re.compile(r"://[^:/@\s]*:[^$@/\s]+@")
@@ -28,6 +28,8 @@ def plaintext_password_warnings(mesh: Mesh) -> tuple[Refusal, ...]:
         requires = mesh.modules[module].requires if module in mesh.modules else {}
         for key, value in values.items():
             if key in requires and is_handed(requires[key]):
+                continue
+            if requires and is_secret_parameter(mesh, mesh.modules[module], key):
                 continue
             setting = setting_key(mesh.modules[module], key) if module in mesh.modules else None
             # The settings of an invalid module are unknown, but `{secret: NAME}` holds only a name.

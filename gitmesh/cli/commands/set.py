@@ -71,7 +71,8 @@ class _TakesDashedValues(click.Command):
 @click.option(
     "--secret",
     is_flag=True,
-    help="Read env.NAME or web.certificate from a prompt or standard input, and encrypt it for the vault.",
+    help="Read env.NAME, web.certificate or sso.client-secret from a prompt or standard input, "
+    "and encrypt it for the vault.",
 )
 @click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of NAME.")
 @click.option("--label", metavar="LABEL", help="Set the value for NAME on nodes with this label.")

@@ -30,6 +30,7 @@ from gitmesh.core.model.mesh import (
     Requirement,
     TextPosition,
 )
+from gitmesh.core.model.oidc_client import client_secret_requirements
 from gitmesh.core.model.reference import Ref
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.route import implied_requirements
@@ -157,9 +158,10 @@ def settings_of(mesh: Mesh, assignment: Assignment) -> list[Setting]:
 
 
 def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
-    """Return the assignment's module with its settings and the requirements that its routes imply."""
+    """Return the assignment's module with its settings and the requirements that its values imply."""
     module, settings = mesh.modules[assignment.module], settings_of(mesh, assignment)
-    if implied := {each.name: each for each in implied_requirements(mesh, assignment)}:
+    added = (*implied_requirements(mesh, assignment), *client_secret_requirements(mesh, assignment))
+    if implied := {each.name: each for each in added}:
         module = replace(module, requires=implied | dict(module.requires))
     if (ranges := proxy_ranges(mesh, assignment)) and supports_proxy(module):
         module = with_proxy_port(module, ranges)

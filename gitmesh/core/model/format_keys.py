@@ -48,6 +48,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "fresh": V0_2,
         "restore": V0_3,
         "stopped": V0_4,
+        "values.sso.client-id": V0_4,
         "connects": V0_4,
         "outbound": V0_4,
     },

@@ -14,7 +14,8 @@ from gitmesh.core.contract.json_schema import closed_object
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.model.container_settings import KEY_PATTERN
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
-from gitmesh.core.model.route import FORWARD_AUTH, with_sign_in
+from gitmesh.core.model.oidc_client import CLIENT_SECRET, client_settings
+from gitmesh.core.model.route import FORWARD_AUTH, is_certificate_key, with_sign_in
 from gitmesh.core.resolve.bindings import layered_value
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.choose import seat_of
@@ -92,7 +93,17 @@ def value_schemas(mesh: Mesh, module: Module) -> dict[str, Schema]:
         elif requirement.kind is ProviderKind.MODULE and requirement.contract in mesh.contracts:
             asks = mesh.contracts[requirement.contract].asks
             schemas |= {f"{name}.{ask}": each.schema for ask, each in asks.items() if each.from_operator}
+            for field, schema in client_settings(mesh.contracts[requirement.contract]).items():
+                schemas[f"{name}.{field}"] = schema
     return schemas
+
+
+def is_secret_parameter(mesh: Mesh, module: Module, key: str) -> bool:
+    """Return whether `key` is a route's certificate or a client's secret. Both name a handed secret."""
+    name, _, field = key.partition(".")
+    if field == CLIENT_SECRET and name in module.requires:
+        return field in client_settings(mesh.contracts.get(module.requires[name].contract))
+    return is_certificate_key(mesh, module, key)
 
 
 def is_handed(requirement: Requirement) -> bool:
@@ -209,7 +220,8 @@ def _is_value_required(mesh: Mesh, module: Module, key: str, assignment: Assignm
     if requirement.optional or is_handed(requirement):
         return False
     if ask:
-        return not mesh.contracts[requirement.contract].asks[ask].has_default
+        asks = mesh.contracts[requirement.contract].asks
+        return ask in asks and not asks[ask].has_default
     if requirement.has_default or assignment is None or assignment.node not in mesh.nodes:
         return False
     return not layered_value(mesh, replace(assignment, values={}), key)[0]

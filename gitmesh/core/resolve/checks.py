@@ -29,6 +29,7 @@ from gitmesh.core.resolve.issuers import check_issuer_access, check_issuers
 from gitmesh.core.resolve.mass_removal import check_drops
 from gitmesh.core.resolve.move_checks import check_moves, check_returns
 from gitmesh.core.resolve.newer_keys import check_newer_keys
+from gitmesh.core.resolve.oidc_clients import check_own_clients
 from gitmesh.core.resolve.orphan_checks import check_older_copies, check_orphans
 from gitmesh.core.resolve.provider_changes import check_unassigned
 from gitmesh.core.resolve.requirement_renames import check_renames
@@ -230,6 +231,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_cycles,
     check_issuers,
     check_issuer_access,
+    check_own_clients,
     check_handed,
     check_secret_requests,
     # Loss of running services or data.

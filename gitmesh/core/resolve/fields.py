@@ -30,6 +30,7 @@ from gitmesh.core.model.mesh import (
     Requirement,
     Tree,
 )
+from gitmesh.core.model.oidc_client import CLIENT_SECRET, client_settings, secret_requirement_name
 from gitmesh.core.model.reference import Ref, Text, references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, RelatedPlace
 from gitmesh.core.resolve.bindings import (
@@ -165,6 +166,11 @@ class FieldReader(Struct, frozen=True):
             return self._derived_field(binding, declared.derived)
         if declared.hashed is not None:
             return TextWithHoles((SecretHole(hash_id(binding, name)),))
+        consumer, requirement = binding.consumer, binding.requirement
+        if name in client_settings(contract) and (key := f"{requirement.name}.{name}") in consumer.values:
+            if name == CLIENT_SECRET:
+                return self.field(consumer.id, secret_requirement_name(requirement), "value")
+            return consumer.values[key]
         if name in serves:
             if provider.node != binding.consumer.node:
                 self._check_reach(binding, provider, references(serves[name]))

@@ -27,6 +27,7 @@ from gitmesh.core.model.mesh import (
     SourceDatabase,
     ValueLayers,
 )
+from gitmesh.core.model.oidc_client import client_settings
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.route import with_sign_in
 from gitmesh.core.model.wording import closest_match
@@ -319,6 +320,7 @@ def value_keys(module: Module, contracts: Mapping[str, Contract]) -> dict[str, b
             for ask, declared in contract.asks.items() if contract is not None else ():
                 if declared.from_operator:
                     keys[f"{name}.{ask}"] = False
+            keys |= {f"{name}.{field}": False for field in client_settings(contract)}
     return keys
 
 
@@ -383,7 +385,7 @@ def _shared_ask_refusal(module: Module, contracts: Mapping[str, Contract], key: 
     name, _, ask = key.partition(".")
     requirement = module.requires[name]
     contract = contracts.get(requirement.contract)
-    schema = {} if contract is None else contract.asks[ask].schema
+    schema = contract.asks[ask].schema if contract and ask in contract.asks else {}
     return Refusal(
         Code.KEY_UNKNOWN,
         f"values/{module.name}.{key}",
