@@ -36,7 +36,7 @@ def create_user(provider: App, name: str = USER, team: str = "") -> None:
     admin = open_session(provider)
     account = {"user_name": name, "email": f"{name}@example.org", "password": PASSWORD}
     checked(post(admin, "/-/admin/users/new", login_type="0-0", **account))
-    checked(admin.get(f"/{name}"))
+    assert account["email"] in admin.get("/-/admin/users", params={"q": name}).text
     if team:
         checked(post(admin, "/org/group/teams/new", team_name=team, permission="read", unit_1="1"))
         checked(post(admin, f"/org/group/teams/{team}/action/add", uname=name))

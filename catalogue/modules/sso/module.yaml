@@ -18,7 +18,7 @@ requires:
 containers:
   # Gitea without repositories. Unlike the rootless image, this one includes sqlite3.
   provider:
-    # Stay on 1.27: from 28.1, an application can replace the scope that clients.sql gives its tokens.
+    # Stay on 1.27: from 28.1, a sign-in can replace the grant that clients.sql creates, and drop its `groups` scope.
     image: docker.io/gitea/gitea:1.27.3
     versions: {from: '1.27', to: '1.27'}
     upgrade: {minor: automatic}
@@ -26,6 +26,8 @@ containers:
     entrypoint: [/opt/mesh/start]
     files:
       /opt/mesh/start: {from: start.sh, mode: '0555'}
+      /usr/local/bin/gitea: {from: gitea.sh, mode: '0555'}
+      /usr/local/bin/recover-admin: {from: recover-admin.sh, mode: '0555'}
       /opt/mesh/clients.sql: {from: clients.sql}
       /opt/mesh/custom/templates/user/dashboard/dashboard.tmpl: {from: dashboard.tmpl}
       /run/secrets/admin.json:
@@ -49,7 +51,7 @@ containers:
             INSTALL_LOCK: 'true'
             SECRET_KEY: '${key:value}'
             INTERNAL_TOKEN: '${internal:value}'
-            REVERSE_PROXY_TRUSTED_PROXIES: '${web:proxy}'
+            DISABLE_QUERY_AUTH_TOKEN: 'true'
             DISABLE_WEBHOOKS: 'true'
           oauth2:
             JWT_SECRET: '${jwt:value}'
@@ -70,13 +72,15 @@ containers:
           mailer: {ENABLED: 'true', PROTOCOL: dummy, FROM: sso@noreply.localhost}
           openid: {ENABLE_OPENID_SIGNIN: 'false', ENABLE_OPENID_SIGNUP: 'false'}
           repository: {MAX_CREATION_LIMIT: '0', DISABLE_HTTP_GIT: 'true', DISABLE_MIGRATIONS: 'true'}
+          ui.notification: {MIN_TIMEOUT: -1s, EVENT_SOURCE_UPDATE_TIME: -1s}
           indexer: {ISSUE_INDEXER_TYPE: db}
           packages: {ENABLED: 'false'}
           actions: {ENABLED: 'false'}
           cron.update_checker: {ENABLED: 'false'}
     mounts: {/data: data}
-    publish: [http]
-    health: {http: {port: http, path: /api/healthz}, within: 10m}
+    health:
+      command: [curl, -fsS, --unix-socket, /data/socket/http.sock, 'http://localhost/api/healthz']
+      within: 10m
     when:
       smtp:
         files:
@@ -91,6 +95,20 @@ containers:
                 FROM: '${smtp:from}'
                 USER: '${smtp:user}'
                 PASSWD: '${smtp:password}'
+  # Gitea listens only on a socket, so the allow-list also applies on the private port and the container network.
+  gateway:
+    image: docker.io/library/caddy:2.11.9-alpine
+    versions: {from: '2.11', to: '2'}
+    upgrade: {minor: automatic}
+    user: '1000:1000'
+    after: [provider]
+    command: [caddy, run, --config, /etc/caddy/Caddyfile]
+    files:
+      /etc/caddy/Caddyfile: {from: Caddyfile}
+    mounts:
+      /run/gitea: {from: data/socket, read-only: true}
+    publish: [http]
+    health: {http: {port: http, path: /api/healthz}, within: 10m}
   forward-auth:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
     versions: {from: '7.15', to: '7'}
@@ -101,11 +119,11 @@ containers:
         toml:
           provider: oidc
           oidc_issuer_url: '${web:url}'
-          # Direct connections to Gitea work with any certificate, including those of Caddy's own authority.
+          # Direct connections work with any certificate, including those of Caddy's own authority.
           skip_oidc_discovery: true
           login_url: '${web:url}/login/oauth/authorize'
-          redeem_url: http://provider:3000/login/oauth/access_token
-          oidc_jwks_url: http://provider:3000/login/oauth/keys
+          redeem_url: http://gateway:3000/login/oauth/access_token
+          oidc_jwks_url: http://gateway:3000/login/oauth/keys
           scope: openid profile email groups read:misc
           # A public client, protected by PKCE. Gitea ignores the secret, but oauth2-proxy requires one.
           client_id: gitmesh-routes
@@ -135,7 +153,7 @@ provides:
       token-url: '${web:url}/login/oauth/access_token'
       userinfo-url: '${web:url}/login/oauth/userinfo'
       jwks-url: '${web:url}/login/oauth/keys'
-      # Without an API scope such as read:misc, a token would allow everything that its user can do in Gitea.
+      # read:misc is a second defence after the gateway: Gitea gives all rights to a token without an API scope.
       scopes: openid profile email groups read:misc
       client-id: 'gitmesh-app-${consumer:as}'
   forward-auth:

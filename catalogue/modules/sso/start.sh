@@ -5,14 +5,13 @@ umask 077
 
 config=/dev/shm/app.ini
 database=/data/sso.db
-gitea=(/app/gitea/gitea --work-path /data --custom-path /opt/mesh/custom --config "$config")
 
-# Usage: configure DATABASE ADDRESS PORT. Gitea needs a writable copy of its configuration.
+# Usage: configure DATABASE PROTOCOL ADDRESS. Gitea needs a writable copy of its configuration.
 configure() {
     {
         printf 'APP_NAME = Single sign-on\n'
         cat /opt/mesh/app.ini
-        printf '\n[database]\nPATH = %s\n[server]\nHTTP_ADDR = %s\nHTTP_PORT = %s\n' "$@"
+        printf '\n[database]\nPATH = %s\n[server]\nPROTOCOL = %s\nHTTP_ADDR = %s\nHTTP_PORT = 3001\n' "$@"
     } > "$config"
 }
 
@@ -25,13 +24,13 @@ api() {
 # The database gets its final name only when it is complete, so an interrupted first start is repeated.
 if [ ! -e "$database" ]; then
     rm -f "$database".new*
-    configure "$database.new" 127.0.0.1 3001
-    "${gitea[@]}" migrate
-    "${gitea[@]}" admin user create --admin --username admin --email admin@noreply.localhost \
+    configure "$database.new" http 127.0.0.1
+    gitea migrate
+    gitea admin user create --admin --username admin --email admin@noreply.localhost \
         --random-password --must-change-password=false > /dev/null
     # The command line accepts a password only as an argument, which other processes can read.
-    token=$("${gitea[@]}" admin user generate-access-token --username admin --scopes all --raw)
-    "${gitea[@]}" web &
+    token=$(gitea admin user generate-access-token --username admin --scopes all --raw)
+    gitea web &
     curl --silent --output /dev/null --retry 600 --retry-delay 1 --retry-connrefused http://127.0.0.1:3001
     api PATCH admin/users/admin @/run/secrets/admin.json
     api POST orgs '{"username": "group", "visibility": "private"}'
@@ -41,10 +40,10 @@ if [ ! -e "$database" ]; then
     mv "$database.new" "$database"
 fi
 
-configure "$database" 0.0.0.0 3000
+configure "$database" http+unix /data/socket/http.sock
 # Migrations that rebuild a table fail if a trigger refers to it.
 sqlite3 "$database" 'DROP TRIGGER IF EXISTS gitmesh_user_added; DROP TRIGGER IF EXISTS gitmesh_user_changed;
     DROP VIEW IF EXISTS gitmesh_grant'
-"${gitea[@]}" migrate
+gitea migrate
 sqlite3 -bail "$database" < /opt/mesh/clients.sql
-exec "${gitea[@]}" web
+exec gitea web

@@ -5,6 +5,7 @@ https://github.com/oauth2-proxy/oauth2-proxy/blob/master/Dockerfile
 """
 
 from tests.apps.image import AppImage
+from tests.apps.images import caddy
 
 OAUTH2_PROXY = {
     "quay.io/oauth2-proxy/oauth2-proxy": AppImage(
@@ -20,5 +21,6 @@ IMAGES = {
         run="useradd -u 1000 -d /data/git git && mkdir /app && ln -s /opt/conda/bin /app/gitea",
         changes=("ENV USER=git", "ENV GITEA_CUSTOM=/data/gitea"),
     ),
+    **caddy.IMAGES,
     **OAUTH2_PROXY,
 }

@@ -1,0 +1,163 @@
+"""What the `sso` module serves on its private port, and how its administrator regains access."""
+
+from __future__ import annotations
+
+import re
+import time
+from base64 import b32decode
+from collections.abc import Iterator
+from threading import Timer
+
+import bcrypt
+import pytest
+from cryptography.hazmat.primitives.hashes import SHA1
+from cryptography.hazmat.primitives.twofactor.totp import TOTP
+
+from tests.apps.browser import Browser, checked
+from tests.apps.bundled import read_module
+from tests.apps.processes import ModuleProcesses, module_processes
+from tests.apps.sign_on import PASSWORD, authenticate, post
+from tests.apps.wait import wait_until
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+URL, CALLBACK = "http://sso.test:3000", "https://wiki.test/callback"
+CLIENT, SECRET = "gitmesh-app-wiki", "s" * 32
+VALUES = {
+    "web:url": URL,
+    "web:proxy": "127.0.0.1",
+    "admin:value": PASSWORD,
+    "key:value": "k" * 32,
+    "cookie:value": "c" * 32,
+    "internal:value": "i" * 32,
+    "jwt:value": "A" * 43,
+    "consumer:as": "wiki",
+    "consumer:client-id": CLIENT,
+    "consumer:client-secret-hash": bcrypt.hashpw(SECRET.encode(), bcrypt.gensalt(4)).decode(),
+    "consumer:redirects": [CALLBACK],
+    "consumer:names": ["board.test:4180"],
+}
+
+
+@pytest.fixture(scope="module")
+def sso(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ModuleProcesses]:
+    with module_processes(tmp_path_factory.mktemp("sso"), "sso", VALUES) as processes:
+        for name in read_module("sso")["containers"]:
+            processes.start(name)
+        for port in (3000, 4180):
+            processes.await_port(port)
+        wait_until(lambda: processes.browser(URL).get("/api/healthz").ok, within=90)
+        yield processes
+
+
+def sign_in(sso: ModuleProcesses, user: str = "admin") -> Browser:
+    browser = sso.browser(URL)
+    assert checked(authenticate(browser, browser.get("/user/login"), user)).url == f"{URL}/"
+    return browser
+
+
+def query(sso: ModuleProcesses, sql: str) -> str:
+    result = sso.exec("provider", "sqlite3", "-cmd", ".timeout 10000", "/data/sso.db", sql)
+    assert result.status == 0, result.said
+    return result.said.strip()
+
+
+def test_token_with_every_scope_only_identifies_its_user(sso: ModuleProcesses) -> None:
+    query(sso, "UPDATE oauth2_grant SET scope = 'openid profile email groups'")  # no API scope means all
+    request = {"client_id": CLIENT, "redirect_uri": CALLBACK, "response_type": "code", "scope": "openid"}
+    granted = sign_in(sso).get("/login/oauth/authorize", params=request, allow_redirects=False)
+    code = granted.headers["Location"].partition("code=")[2]
+    application = sso.browser(URL)
+    request = {"grant_type": "authorization_code", "code": code, "redirect_uri": CALLBACK}
+    tokens = checked(application.post("/login/oauth/access_token", data=request, auth=(CLIENT, SECRET)))
+    token = tokens.json()["access_token"]
+    bearer = {"headers": {"Authorization": f"Bearer {token}"}}
+    assert application.get("/login/oauth/userinfo", **bearer).json()["preferred_username"] == "admin"
+    assert not application.cookies
+    for login in (bearer, {"auth": (token, "")}, {"params": {"access_token": token}}):
+        assert application.get("/api/v1/admin/users", **login).status_code == 403
+        assert application.get("/-/admin/users", **login).url.startswith(f"{URL}/user/login")
+
+
+def test_gitea_has_no_port_and_passes_its_health_check(sso: ModuleProcesses) -> None:
+    listeners = sso.enclosure.run("ss", "--listening", "--tcp", "--processes").said
+    assert sorted(re.findall(r'\(\("([^"]+)', listeners)) == ["caddy", "oauth2-proxy"]
+    health = read_module("sso")["containers"]["provider"]["health"]
+    assert sso.exec("provider", *health["command"]).status == 0
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/api/swagger",
+        "/repo/create",
+        "/user/settings/applications",
+        "/-/admin/config",
+        "/api/v1/../../user/login",
+        "/assets/../api/v1/version",
+        "/user%2Flogin",
+        "/assets//img/logo.svg",
+    ],
+)
+def test_other_paths_are_refused(sso: ModuleProcesses, path: str) -> None:
+    curl = ("curl", "--silent", "--path-as-is", "--output", "/dev/null", "--write-out", "%{http_code}")
+    assert sso.enclosure.run(*curl, f"http://127.0.0.1:3000{path}").said == "403"
+
+
+def test_account_pages_work_with_their_forms_and_assets(sso: ModuleProcesses) -> None:
+    admin = sign_in(sso)
+    account = {"user_name": "alice", "email": "alice@example.org", "password": PASSWORD}
+    user = checked(post(admin, "/-/admin/users/new", login_type="0-0", **account)).url
+    team = checked(post(admin, "/org/group/teams/new", team_name="a.b", permission="read", unit_1="1")).url
+    assert "alice" in checked(post(admin, f"{team}/action/add", uname="alice")).text
+    assert admin.get("/user/search_candidates?q=ali").json()["data"][0]["login"] == "alice"
+    assert "publicKey" in post(admin, "/user/settings/security/webauthn/request_register", name="key").json()
+    buttons = re.findall(r'class="ui button" href="([^"]+)', admin.get("/").text)
+    targets = set()
+    for page in (*buttons, "/-/admin", "/user/settings", f"{user}/edit", team, f"{team}/edit"):
+        targets.update(re.findall(r' (?:src|action|data-url)="(/[^"]+)', checked(admin.get(page)).text))
+    assert targets
+    assert [each for each in targets if sso.browser(URL).get(each).status_code == 403] == []
+
+
+def test_protected_route_signs_in_through_the_gateway(sso: ModuleProcesses) -> None:
+    browser = sign_in(sso)
+    start = browser.get("http://board.test:4180/.gitmesh/sign-in/start", allow_redirects=False)
+    granted = browser.get(start.headers["Location"], allow_redirects=False)
+    callback = granted.headers["Location"].replace("https:", "http:")
+    done = browser.get(callback, cookies=start.cookies.get_dict(), allow_redirects=False)
+    checked(browser.get("http://board.test:4180/.gitmesh/sign-in/auth", cookies=done.cookies.get_dict()))
+
+
+def test_recovery_refuses_other_names(sso: ModuleProcesses) -> None:
+    for name in ("nobody", "group", "o'brien"):
+        result = sso.exec("provider", "recover-admin", name)
+        assert result.status == 1 and "admin" in result.said.splitlines()
+
+
+def test_locked_out_administrator_recovers(sso: ModuleProcesses) -> None:
+    lost = sign_in(sso)
+    page = lost.get("/user/settings/security/two_factor/enroll")
+    (secret,) = re.findall(r'alt="([A-Z2-7]{32,})"', page.text)
+    lost.submit(page, passcode=TOTP(b32decode(secret), 6, SHA1(), 30).generate(time.time()).decode())
+    browser = sso.browser(URL)
+    assert checked(authenticate(browser, browser.get("/"), "admin")).url == f"{URL}/user/two_factor"
+    query(sso, "INSERT INTO webauthn_credential (user_id, name) VALUES (1, 'key')")
+    query(sso, "UPDATE user SET prohibit_login = TRUE, is_admin = FALSE WHERE id = 1")
+
+    result = sso.exec("provider", "recover-admin")
+
+    assert result.status == 0, result.said
+    assert lost.get("/user/settings").url.startswith(f"{URL}/user/login")
+    page = authenticate(browser, browser.get("/user/login"), "admin", result.said.split()[-1])
+    assert page.url == f"{URL}/user/settings/change_password"
+    checked(browser.submit(page, password=PASSWORD, retype=PASSWORD))
+    assert checked(sign_in(sso).get("/-/admin/users")).url == f"{URL}/-/admin/users"
+    assert query(sso, "SELECT count(*) FROM access_token") == "0"
+
+
+def test_only_visitors_wait_while_gitea_is_away(sso: ModuleProcesses) -> None:
+    socket, away = sso.folder / "data/socket/http.sock", sso.folder / "data/socket/away"
+    socket.rename(away)
+    assert sso.browser("http://gateway:3000").get("/login/oauth/keys", timeout=20).status_code == 502
+    Timer(1, away.rename, [socket]).start()
+    checked(sso.browser(URL).post("/user/login", data={"user_name": "admin", "password": PASSWORD}))
