@@ -150,6 +150,23 @@ def test_equal_name_and_address_do_not_open_a_local_account(provider: App) -> No
 
 def test_application_cannot_use_an_administrators_token(provider: App) -> None:
     assert call_as(provider, "admin", "/api/v1/admin/users").status_code == 403
+    assert call_as(provider, "admin", "/api/v1/version").status_code == 403  # the token's scope allows this
+
+
+def test_private_port_serves_only_the_allow_list(site: Site) -> None:
+    address = site.sh("podman port hellas.sso.gateway 3000/tcp").split()[0]
+    curl = f"curl -s -o /dev/null -w '%{{http_code}}' http://{address}"
+    assert [site.sh(curl + path) for path in ("/user/login", "/api/swagger")] == ["200", "403"]
+
+
+def test_administrator_recovers_with_the_documented_command(provider: App) -> None:
+    password = provider.enter("gitmesh exec sso --container provider -- recover-admin < /dev/null").split()[
+        -1
+    ]
+    browser = provider.browser()
+    page = authenticate(browser, browser.get("/user/login"), "admin", password)
+    checked(browser.submit(page, password=provider.password, retype=provider.password))
+    open_session(provider)
 
 
 def test_second_factor_is_needed_until_an_administrator_resets_it(provider: App) -> None:
@@ -227,6 +244,7 @@ def test_client_is_removed_with_its_requirement(site: Site, provider: App) -> No
 
 
 def test_external_provider_serves_applications_and_routes(site: Site) -> None:
+    """Miniflux has its own client, and Gitea shares the client of the routes."""
     site.add("sso-external")
     site.sh(f"""
         ssh {SECOND_NODE} 'cat > /etc/resolv.conf' < /etc/resolv.conf
@@ -236,6 +254,8 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
         gitmesh unassign sso {NODE} --yes
         gitmesh assign gitea {NODE} --use sso
         gitmesh set board@{NODE} web.groups '[timelords]'
+        gitmesh set miniflux sso.client-id={sso_external.MINIFLUX_CLIENT}
+        printf %s {sso_external.MINIFLUX_SECRET} | gitmesh set miniflux sso.client-secret --secret
     """)
     site.deploy("Switch to the external provider")
     assert 'value="group:family"' in open_session(App(site, "gitea")).get("/-/admin/auths/1").text

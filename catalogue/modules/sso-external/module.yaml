@@ -9,17 +9,23 @@ requires:
   userinfo-url:      {operator: {type: string, format: uri, description: The value of userinfo_endpoint.}}
   jwks-url:          {operator: {type: string, format: uri, description: The value of jwks_uri.}}
   scopes:            {operator: {type: string}, default: openid profile email}
-  # All applications and routes share this client. Register their callback URLs with the provider.
+  # How protected routes read the provider's claims.
+  email-claim:       {operator: {type: string}, default: email}
+  groups-claim:      {operator: {type: string}, default: groups}
+  unverified-email:  {operator: {type: boolean, description: Admit users whose email_verified is false.}, default: false}
+  # The client of protected routes, and of each application that sets no `sso.client-id` of its own.
   client-id:         {operator: {type: string}}
   client-secret:     {module: secret, source: operator}
   # Rotate this to end all sessions on protected routes.
   cookie:            {module: secret, length: 32}
+  sessions-key:      {module: secret}
   auth:              {host: port, listens: 4180}
 containers:
   forward-auth:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
     versions: {from: '7.15', to: '7'}
     user: '65532:65532'
+    after: [sessions]
     # The job's wget leaves a zombie process after each HTTPS request. A shell reaps them, and oauth2-proxy does not.
     entrypoint: [sh, -c]
     command:
@@ -43,6 +49,12 @@ containers:
           client_secret: '${client-secret:value}'
           approval_prompt: auto
           code_challenge_method: S256
+          oidc_email_claim: '${email-claim:value}'
+          oidc_groups_claim: '${groups-claim:value}'
+          insecure_oidc_allow_unverified_email: '${unverified-email:value}'
+          session_store_type: redis
+          redis_connection_url: redis://sessions:6379
+          redis_password: '${sessions-key:value}'
           email_domains: ['*']
           http_address: 0.0.0.0:4180
           proxy_prefix: /.gitmesh/sign-in
@@ -58,6 +70,19 @@ containers:
           cookie_csrf_per_request_limit: 10
     publish: [auth]
     health: {http: {port: auth, path: /ping}, within: 30s}
+  # Many providers accept a refresh token only once. Unlike a cookie, Redis lets parallel requests share one renewal.
+  sessions:
+    image: docker.io/library/redis:8.2.11
+    versions: {from: '8.2', to: '8'}
+    user: '999:999'
+    command: [redis-server, /etc/redis.conf]
+    files:
+      /etc/redis.conf: |
+        requirepass ${sessions-key:value}
+        save ""
+        maxmemory 128mb
+        maxmemory-policy allkeys-lru
+    health: {tcp: 6379}
 jobs:
   # Makes an outage of the provider visible in `gitmesh status`.
   reach-provider:

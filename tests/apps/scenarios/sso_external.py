@@ -23,8 +23,8 @@ _VALUES = {
 ARGUMENTS = tuple(f"--set={key}={value}" for key, value in _VALUES.items())
 
 _SECRET = "0123456789abcdef" * 8  # longer than bcrypt allows, like the secrets of some providers
+MINIFLUX_CLIENT, MINIFLUX_SECRET = "news", "fedcba9876543210"
 _CALLBACKS = {
-    "miniflux": "/oauth2/oidc/callback",
     "gitea": "/user/oauth2/sso/callback",
     "board": "/.gitmesh/sign-in/callback",
 }
@@ -42,6 +42,16 @@ def prepare(site: Site) -> None:
         "BypassConsent": 1,
         "RedirectUris": " ".join(f"https://{name}.{DOMAIN}{path}" for name, path in _CALLBACKS.items()),
     }
+    own_client = client | {
+        "ClientID": MINIFLUX_CLIENT,
+        "ClientSecret": MINIFLUX_SECRET,
+        "RedirectUris": f"https://miniflux.{DOMAIN}/oauth2/oidc/callback",
+    }
+    options = {
+        each["ClientID"]: {f"oidcRPMetaDataOptions{key}": each[key] for key in each}
+        for each in (client, own_client)
+    }
+    claims = {"email": "mail", "preferred_username": "uid", "groups": "groups;string;always"}
     config = json.loads(_CONFIG.read_text()) | {
         "portal": f"{ISSUER}/",
         "domain": f"external.{DOMAIN}",
@@ -50,10 +60,8 @@ def prepare(site: Site) -> None:
         "oidcServiceMetaDataIssuer": ISSUER,
         "oidcServicePrivateKeySig": site.sh("openssl genrsa -traditional | tee ~/external.key"),
         "oidcServicePublicKeySig": site.sh("openssl pkey -in ~/external.key -pubout"),
-        "oidcRPMetaDataOptions": {"mesh": {f"oidcRPMetaDataOptions{key}": client[key] for key in client}},
-        "oidcRPMetaDataExportedVars": {
-            "mesh": {"email": "mail", "preferred_username": "uid", "groups": "groups;string;always"}
-        },
+        "oidcRPMetaDataOptions": options,
+        "oidcRPMetaDataExportedVars": dict.fromkeys(options, claims),
     }
     site.sh(f"""
         printf %s {shlex.quote(json.dumps(config))} > {_CONFIG}
