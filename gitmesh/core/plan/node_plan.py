@@ -41,7 +41,7 @@ from gitmesh.core.plan.compare import (
     decide_container_action,
     differing_keys,
 )
-from gitmesh.core.plan.path_plan import path_steps
+from gitmesh.core.plan.path_plan import path_steps, without_paths
 
 _ACTION_VERBS = {
     ContainerAction.START: Verb.START,
@@ -101,6 +101,8 @@ def plan_node(
     `before` and `after` are the secret versions that the old and new commits request.
     """
     old, new = old or _NO_NODE, new or _NO_NODE
+    if old is not _NO_NODE and old.isolation is None and new.isolation is Isolation.REPORT:
+        new = without_paths(new)  # a format upgrade only declares paths that are already open
     # The versions cover the whole mesh: reading all of them for each node would be quadratic.
     ids = old.secrets.keys() | new.secrets.keys()
     before = {id_: before[id_] for id_ in ids if before and id_ in before}

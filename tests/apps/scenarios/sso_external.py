@@ -72,4 +72,5 @@ def prepare(site: Site) -> None:
     caddy = site.home / "hellas/modules/caddy/module.yaml"
     own_site = f"{ISSUER} {{\n          reverse_proxy {ADDRESS}:5001\n        }}\n        "
     caddy.write_text(caddy.read_text().replace(own_site, "").replace(":2020 {", own_site + ":2020 {"))
+    site.sh(f"gitmesh set caddy connects+=node:{NODE}:5001")
     site.deploy("Publish the external provider")
