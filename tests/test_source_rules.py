@@ -46,6 +46,7 @@ MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.vault.generate": "makes the mesh's secrets (C1)",
     "gitmesh.vault.sops": "makes the key of each file and the nonce of each value",
     "gitmesh.host.pull.transfer_worker": "the passwords of a temporary rsync daemon",
+    "gitmesh.host.data.drivers.database": "the password of a temporary login that loads one dump",
     "gitmesh.fsops": "the name of a staged file",
     "gitmesh.host.adapters.postgres_session": "the salt of a password's verifier",
     "gitmesh.host.adapters.rabbitmq": "the salt of a stored password",

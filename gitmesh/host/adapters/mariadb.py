@@ -90,6 +90,8 @@ class MariaDB(ServerAdapter):
             session.set_password(
                 f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK {_NEVER_EXPIRE}", stored
             )
+            # A killed restore leaves the previous account under this name.
+            session.run(f"DROP USER IF EXISTS {login}_being_brought_over")
             # Query first: `IF NOT EXISTS` would block behind a waiting `ALTER TABLE`.
             is_new = not session.run(
                 "SELECT 1 FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = %s", consumer.as_
@@ -194,7 +196,9 @@ class MariaDB(ServerAdapter):
                 if aside and not session.run(f"SHOW TABLES FROM `{name}`"):
                     session.run(f"DROP DATABASE `{name}`")
             for slot in ("a", "b"):
-                session.run(f"DROP USER IF EXISTS {login_of(consumer, slot)}")
+                login = login_of(consumer, slot)
+                session.run(f"DROP USER IF EXISTS {login}, {login}_being_brought_over")
+            session.run(f"DROP USER IF EXISTS {consumer.as_}_being_brought_over")
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it by signing in."""

@@ -202,7 +202,8 @@ class Postgres(ServerAdapter):
             with self.admin_session(backend, database) as session:
                 session.run(f"DROP OWNED BY {name}")
         with self.admin_session(backend, "postgres") as session:
-            session.run(f"DROP ROLE IF EXISTS {name}")
+            for_loads = f"{consumer.as_}_being_brought_over, {consumer.as_}_dumps_are_trusted"
+            session.run(f"DROP ROLE IF EXISTS {for_loads}, {name}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it by signing in."""

@@ -21,6 +21,7 @@ from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, lit
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.database import Database, Restored
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
+from gitmesh.host.data.drivers.postgres_load import TRUST_SUFFIX
 from gitmesh.host.data.executor import run_local
 from gitmesh.host.node.disks import has_free_space
 from gitmesh.host.node.programs import last_line, podman, run
@@ -34,7 +35,7 @@ _SERVERS = {
     "postgres": 'initdb --no-sync --auth=trust --username=postgres "$0/data" && '
     'exec postgres -D "$0/data" -k "$0" -h "" -F -c log_min_messages=fatal -c "shared_preload_libraries=$1"',
     "mariadb": 'set -- --no-defaults --user=root "--datadir=$0/data" "--tmpdir=$0"; '
-    'mariadb-install-db "$@" --force --auth-root-authentication-method=normal && '
+    'mariadb-install-db "$@" --force --skip-test-db --auth-root-authentication-method=normal && '
     'exec mariadbd "$@" --skip-networking --socket=/run/mysqld/mysqld.sock',
 }
 """Scripts that start an empty server in the directory `$0`."""
@@ -180,11 +181,9 @@ def _load_dump(dump: SavedDump, file: Path, folder: Path) -> int:
 def _start_server(dump: SavedDump, folder: Path) -> DatabaseServer:
     """Start a server without a network, and create the accounts that own the dump's objects."""
     if dump.engine == "postgres":
-        login, user, create = (
-            "postgres",
-            "postgres",
-            ("psql", "-Upostgres", "-c", f'CREATE ROLE "{dump.name}"'),
-        )
+        # This server has no other data, and a dump with a superuser's objects is not damaged.
+        roles = f'CREATE ROLE "{dump.name}"; CREATE ROLE "{dump.name}{TRUST_SUFFIX}"'
+        login, user, create = "postgres", "postgres", ("psql", "-Upostgres", "-c", roles)
     else:
         grant = f"GRANT ALL ON *.* TO `{dump.name}_a` IDENTIFIED BY 'a', `{dump.name}_b` IDENTIFIED BY 'b'"
         login, user, create = "root", "0", ("mariadb", "-uroot", "-e", grant)

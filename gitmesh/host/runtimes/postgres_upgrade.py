@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
@@ -44,7 +44,7 @@ END"""
 # omits its owner, privileges and settings.
 _DUMP_AND_LOAD = """\
 made=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
-pg_dumpall -w -h "$1" -p "$2" --exclude-database=postgres | {
+pg_dumpall -w -h "$1" -p "$2" --exclude-database=postgres "${@:3}" | {
     while IFS= read -r line && [[ $line != "$made" ]]; do printf '%s\\n' "$line"; done
     cat
 } | sql -o /dev/null -v QUIET=off >&2
@@ -120,10 +120,16 @@ class ClusterServer(Struct, frozen=True):
             )
         return result.stdout.removesuffix(f"{_DONE}\n")
 
+    def client_wrapper(self) -> tuple[str, ...]:
+        """Return a command prefix that gives a client the server's address and the superuser's password."""
+        address = f"PGHOST={SOCKETS} PGPORT={int(self.wait_for_port())}"
+        return ("bash", "-c", f'{_SIGN_IN}{address} exec "$@"', "bash")
+
     def query_names(self, query: str, database: str = "postgres") -> set[str]:
-        """Return the values of a single-column query."""
+        """Return the values of a single-column query, without consumer objects in the search path."""
         statement = f"SELECT json_agg(name) FROM ({query}) AS found (name)"  # noqa: S608 - constant queries
-        return set(json.loads(self.run_script('sql -c "$1"', statement, database=database).strip() or "[]"))
+        script = 'sql -c "SET search_path = pg_catalog" -c "$1"'
+        return set(json.loads(self.run_script(script, statement, database=database).strip() or "[]"))
 
     def analyse(self) -> None:
         """Collect planner statistics in every database. `vacuumdb` would skip partitioned tables."""
@@ -169,28 +175,21 @@ def check_dump(old: ClusterServer, new: ClusterServer) -> None:
             )
 
 
-def pipe_dump(new: ClusterServer, host: str, port: str) -> None:
+def pipe_dump(new: ClusterServer, host: str, port: str, *, excluded: Iterable[str]) -> None:
     """Replace the content of `new` with that of the server at `host`, using the new version's programs."""
     new.run_script(_CLEAR_CLUSTER, database="template1")
-    new.run_script(_DUMP_AND_LOAD, host, port, database="template1")
+    options = (f"--exclude-database={each}" for each in excluded)
+    new.run_script(_DUMP_AND_LOAD, host, port, *options, database="template1")
 
 
-def load_dump(old: ClusterServer, new: ClusterServer, progress: Callable[[str], None]) -> list[str]:
-    """Replace the content of `new` with a dump of `old`, and return what a dump cannot contain.
-
-    `old` must have no other clients. Raises `ContainerError` at the first error.
-    """
+def compare_clusters(old: ClusterServer, new: ClusterServer) -> list[str]:
+    """Return what a dump cannot contain. Raises `ContainerError` if `new` lacks a database or table."""
     databases = sorted(old.query_names(_DATABASES))
-    progress(f"dumping and loading the roles and {len(databases)} databases")
-    pipe_dump(new, OLD_SOCKETS, old.wait_for_port())
-    progress("comparing the tables")
     if missing := set(databases) - new.query_names(_DATABASES):
         raise ContainerError(f"the database {_format_names(missing)} was not migrated")
     for database in databases:
         if missing := old.query_names(_TABLES, database) - new.query_names(_TABLES, database):
             raise ContainerError(f"the table {_format_names(missing)} of {database} was not migrated")
-    progress("analysing the tables")
-    new.analyse()
     return sorted(old.query_names(_UNDUMPED))
 
 
@@ -223,11 +222,15 @@ def _summarise_error(output: str) -> str:
     why = errors[0]
     if entered := re.findall(r'(?m)^You are now connected to database (".*") as user', output):
         why += f", in the database {entered[-1]}"
-    # A dump is loaded with an empty search path, which the function of an index or a view may not expect.
-    called = re.search(r'(?m)^(?:CONTEXT: +)?(?:SQL|PL/pgSQL) function "?([^"(\n]+)', output)
-    if called and "does not exist" in errors[0]:
-        why += (
-            "; on the old server, set the calling function's search path to the schemas that it uses, for "
-            f"example: ALTER FUNCTION {called[1]} SET search_path = public"
-        )
-    return why
+    return why + search_path_hint(output)
+
+
+def search_path_hint(output: str) -> str:
+    """Return the fix if the function of an index or a view did not expect the search path of a load."""
+    called = re.search(r'(?m)^ *(?:CONTEXT: +)?(?:SQL|PL/pgSQL) function "?([^"(\n]+)', output)
+    if not called or not re.search(r"(?i)error: .*does not exist", output):
+        return ""
+    return (
+        "; on the old server, set the calling function's search path to the schemas that it uses, for "
+        f"example: ALTER FUNCTION {called[1]} SET search_path = public"
+    )

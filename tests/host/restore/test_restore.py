@@ -364,9 +364,11 @@ def test_mariadb_locks_out_clients_during_restore() -> None:
         address, port = str(it.two.new.address), int(it.two.new.port or 0)
         with MariadbSession(address, port, it.given.login, it.given.secret, it.name):
             open_ = f"SELECT count(*) FROM information_schema.processlist WHERE user = '{it.given.login}'"
-            asked = f'mariadb -Ne "{open_}; SHOW CREATE USER {it.given.login}; DO 0" >seen'
+            (it.two.folder / "own").write_bytes(it.given.secret.reveal())
+            asked = f'MYSQL_PWD=$(cat password) mariadb -uroot -Ne "{open_}; DO 0" >seen; '
+            asked += f"MYSQL_PWD=$(cat own) mariadb -u{it.given.login} -e 'DO 0' 2>>seen"
             output = breaks(it.name, f"{asked}; kill -INT $PPID; sleep 1")
-        assert re.match("0\n.* ACCOUNT LOCK", (it.two.folder / "seen").read_text())
+        assert re.match("0\nERROR 1045", (it.two.folder / "seen").read_text())
         assert "interrupted" in output and "is missing until" in output
         breaks(it.name, "kill -9 $PPID")
         assert it.name not in MariaDB().inventory(it.two.new).resources
@@ -397,7 +399,7 @@ def test_the_last_load_of_mariadb_does_not_fill_the_disk() -> None:
 
 def test_multiline_values_are_not_parsed_as_statements() -> None:
     row = b"INSERT INTO `it's` VALUES ('it\\'s;\n-- said\nUSE other;\n\\\\', \"'\");\n"
-    dump = mariadb_dump.MariadbDump(MagicMock(source="app"), ())
+    dump = mariadb_dump.MariadbDump(MagicMock(source="app"))
     assert b"".join(dump.contents([*row.splitlines(keepends=True), b"-- Dump completed\n"])) == row + b"\n"
 
 
@@ -406,7 +408,7 @@ def test_table_text_is_kept_and_float_columns_are_reported() -> None:
         b"CREATE TABLE `t` (\n  `host` text DEFAULT 'app.example.org',\n  `lat` float DEFAULT NULL,\n"
         b"  `price` float(7,2)\n) COMMENT='one for each row';\n"
     )
-    dump = mariadb_dump.MariadbDump(MagicMock(source="app", is_foreign=False), ())
+    dump = mariadb_dump.MariadbDump(MagicMock(source="app", is_foreign=False))
     lines = [*table.splitlines(keepends=True), b"LOCK TABLES `t` WRITE;\n", b"-- Dump completed\n"]
     assert b"".join(dump.contents(lines)).startswith(table)
     (remark,) = dump.remarks()
@@ -471,7 +473,7 @@ def test_versioned_rows_stay_current_on_newer_mariadb(monkeypatch: pytest.Monkey
             pytest.skip("this MariaDB is 11.5 or later")
         asked = MagicMock(source=it.name)
         lines = backup.replace(last, earlier).encode().splitlines(keepends=True)
-        (it.two.folder / "read").write_bytes(b"".join(mariadb_dump.MariadbDump(asked, ()).contents(lines)))
+        (it.two.folder / "read").write_bytes(b"".join(mariadb_dump.MariadbDump(asked).contents(lines)))
         it.inside(f"mariadb {it.name} <read")
         all_ = "SELECT n FROM past UNION ALL SELECT count(*) FROM past FOR SYSTEM_TIME ALL"
         assert it.ask(f"{all_} UNION ALL SELECT count(*) FROM plain WHERE t = '{earlier}'") == [[7], [2], [1]]

@@ -18,6 +18,7 @@ from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.copy_hints import UPGRADE_PAGE
 from gitmesh.host.data.drivers.base import TransferError
+from gitmesh.host.data.drivers.cluster_dump import copy_cluster
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.markers import MARKER
 from gitmesh.host.node.programs import podman, run
@@ -31,8 +32,7 @@ from gitmesh.host.runtimes.postgres_upgrade import (
     SOCKETS,
     ClusterServer,
     check_dump,
-    load_dump,
-    pipe_dump,
+    compare_clusters,
     settings_left_behind,
 )
 from gitmesh.host.runtimes.run_options import build_run_options
@@ -159,7 +159,7 @@ class IsolatedServers(Struct, frozen=True):
         process = podman("inspect", "--format={{.State.Pid}}", self.service.container).strip()
         name, network = f"{self.service.container}.rehearsal", f"ns:/proc/{process}/ns/net"
         client = self._start(self.new, name, {SOCKETS: "new"}, client_network=network)
-        pipe_dump(client, "127.0.0.1", self.service.wait_for_port())
+        copy_cluster(self.service, client, "127.0.0.1")
 
     def migrate(self, progress: Callable[[str], None]) -> list[str]:
         """Load the stopped service's data, stop both servers, and return what a dump cannot contain."""
@@ -173,7 +173,10 @@ class IsolatedServers(Struct, frozen=True):
         podman("rm", "--ignore", self.service.container)
         source = self._start(self.old, self.service.container, {SOCKETS: "old"})
         check_dump(source, target)
-        omitted = load_dump(source, target, progress)
+        progress("dumping and loading the roles and databases")
+        copy_cluster(source, target, OLD_SOCKETS)
+        progress("comparing the tables")
+        omitted = compare_clusters(source, target)
         progress("stopping both servers")
         target.stop()
         if run("sync", "--file-system", root.shown(target.cluster), limit=NO_LIMIT).returncode:

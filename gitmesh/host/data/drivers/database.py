@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
 import shutil
 import subprocess
 import threading
@@ -14,7 +15,7 @@ from itertools import chain
 from pathlib import Path
 from typing import IO
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from gitmesh.core.data.copy_commands import DatabaseServer, server_of
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
@@ -22,6 +23,7 @@ from gitmesh.core.model.transfer import Endpoint
 from gitmesh.fsops import RootDir, write_stream
 from gitmesh.host.data.drivers.base import PartContext, TransferError
 from gitmesh.host.node.data_lock import is_fenced
+from gitmesh.trust.secret import Secret
 
 STAGING_SUFFIX = "_being_brought_over"
 """The suffix of the database into which a dump is loaded first. It is longer than any identity."""
@@ -108,31 +110,30 @@ def _data_directory(spec: AssignmentSpec) -> str | None:
     return max(places, key=usual.__contains__, default=None)
 
 
-class Restore(Struct, frozen=True, kw_only=True):
-    """A request to replace `database` with the database named `source` in a dump.
+class LoadLogin(Struct, frozen=True):
+    """A login for one load. Its password exists only in memory, so nobody knows it after a kill."""
 
-    `scratch` is a directory with space for the dump. The context `without_pulls` blocks pulls. The restore
-    may be aborted at any time until `end_watch` is called. `doing` receives progress messages.
-    """
+    name: str
+    password: Secret = field(default_factory=lambda: Secret(secrets.token_hex(32)))
 
-    context: PartContext
+    def authenticate(
+        self, client: Iterable[str], sql: Iterable[bytes]
+    ) -> tuple[tuple[str, ...], Iterable[bytes]]:
+        """Return the command and input that run `sql` through `client`, with the password in no argument."""
+        script = 'read -r p; PGPASSWORD=$p MYSQL_PWD=$p exec "$@"'
+        return ("sh", "-c", script, "sh", *client), chain([self.password.reveal() + b"\n"], sql)
+
+
+class DumpSelection(Struct, frozen=True, kw_only=True):
+    """The database named `source` in a dump, to be loaded for the consumer of `database`."""
+
     database: Database
     source: str
-    scratch: Path
-    now: int
-    without_pulls: Callable[[], AbstractContextManager[object]]
-    end_watch: Callable[[], None]
-    doing: Callable[[str], None]
 
     @property
     def is_foreign(self) -> bool:
         """Return whether the source is neither this database nor a backup from an earlier restore."""
         return self.source.partition("_until_")[0] != self.database.name
-
-    def backup_name(self, taken: Collection[str]) -> str:
-        """Return an unused name for the replaced database, in the form that a purge recognises."""
-        names = (f"{self.database.name}_until_{self.now + later}" for later in range(len(taken) + 1))
-        return next(each for each in names if each not in taken)
 
     def wrong_database_error(self, found: Collection[str]) -> RestoreError:
         """Return the error for a dump that contains only the databases `found`."""
@@ -144,6 +145,26 @@ class Restore(Struct, frozen=True, kw_only=True):
             if names
             else None,
         )
+
+
+class Restore(DumpSelection, frozen=True, kw_only=True):
+    """A request to replace `database` with the database named `source` in a dump.
+
+    `scratch` is a directory with space for the dump. The context `without_pulls` blocks pulls. The restore
+    may be aborted at any time until `end_watch` is called. `doing` receives progress messages.
+    """
+
+    context: PartContext
+    scratch: Path
+    now: int
+    without_pulls: Callable[[], AbstractContextManager[object]]
+    end_watch: Callable[[], None]
+    doing: Callable[[str], None]
+
+    def backup_name(self, taken: Collection[str]) -> str:
+        """Return an unused name for the replaced database, in the form that a purge recognises."""
+        names = (f"{self.database.name}_until_{self.now + later}" for later in range(len(taken) + 1))
+        return next(each for each in names if each not in taken)
 
 
 class Restored(Struct, frozen=True):

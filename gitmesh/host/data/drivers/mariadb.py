@@ -21,10 +21,12 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.core.data.copy_commands import HALF, WHOLE_MARIADB, DatabaseServer
 from gitmesh.core.model.transfer import Storage
+from gitmesh.host.adapters.mariadb_session import password_hash
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
     Database,
+    LoadLogin,
     Restore,
     Restored,
     RestoreError,
@@ -35,9 +37,10 @@ from gitmesh.host.data.drivers.database import (
     run_sql,
     write_dump,
 )
-from gitmesh.host.data.drivers.mariadb_dump import MariadbDump, rewrite_for_trial
+from gitmesh.host.data.drivers.mariadb_dump import MariadbDump
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 
+_USERS = "SELECT user FROM mysql.user WHERE host = '%'"
 _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
     "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
@@ -86,7 +89,7 @@ def database_size(database: Database) -> int | None:
 
 
 def has_login(database: Database) -> bool:
-    return f"{database.name}_a" in _query(database.server, "SELECT user FROM mysql.user WHERE host = '%'")
+    return f"{database.name}_a" in _query(database.server, _USERS)
 
 
 def export_dump(database: Database, file: Path, *, final: bool) -> None:
@@ -124,10 +127,9 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
     server, name = restore.database.server, restore.database.name
     if b"\0" in head or b"-- PostgreSQL database " in head:
         raise RestoreError("the file was not recognised as mariadb-dump or mysqldump output")
-    users = _query(server, "SELECT CONCAT(user, '@', host) FROM mysql.user")
-    if f"{name}_a@%" not in users:
+    if not has_login(restore.database):
         raise RestoreError(f"the server has no user {name}_a yet", "sudo gitmesh pull")
-    dump = MariadbDump(restore, users)
+    dump = MariadbDump(restore)
     try:
         fsops.write_stream(_spool_path(restore), dump.contents(normalised_lines(backup)))
     except OSError as error:
@@ -144,7 +146,7 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
     # Only a command with nothing to replace can afford a load that fails after the commit.
     if exists or restore.context.part.source.kind is not Storage.FILE:
         with _spool_path(restore).open("rb") as contents:
-            _load_database(restore, trial, options, rewrite_for_trial(contents, name, trial))
+            _load_database(restore, trial, options, contents, user=trial)
         remarks += missing_object_warnings(
             "routines and events",
             _list_routines_and_events(server, name),
@@ -166,6 +168,7 @@ def promote_dump(restore: Restore) -> Restored:
     if not staged.logins:
         staged = replace(staged, logins=_unlocked_logins(database))
         restore.context.save(staged)
+    user = staged.logins[0] if staged.logins else f"{database.name}_a"
     with _spool_path(restore).open("rb") as contents, _lock_out_consumer(restore, staged.logins):
         if staged.saving:
             _query(database.server, f"DROP DATABASE IF EXISTS `{staged.saving}`")
@@ -173,7 +176,7 @@ def promote_dump(restore: Restore) -> Restored:
         is_own_load = staged.is_loading and restore.context.part.source.kind is not Storage.FILE
         if is_own_load or not _is_complete(database.server, database.name):
             restore.context.save(replace(staged, is_loading=True))
-            _load_database(restore, database.name, staged.options, contents)
+            _load_database(restore, database.name, staged.options, contents, user=user)
             return staged.result
         restore.end_watch()
         backup_name = restore.backup_name(_query(database.server, "SHOW DATABASES"))
@@ -186,7 +189,9 @@ def promote_dump(restore: Restore) -> Restored:
         try:
             # On a full disk the server waits for space, which blocks all its consumers.
             with watch_restore(restore.scratch, disk_alone=True) as end_watch:
-                _load_database(replace(restore, end_watch=end_watch), database.name, staged.options, contents)
+                _load_database(
+                    replace(restore, end_watch=end_watch), database.name, staged.options, contents, user=user
+                )
         except (RestoreError, StoppedError, KeyboardInterrupt) as error:
             gone = f"{database.name} is missing until a dump is loaded; its previous contents are backed up"
             back = f"{rollback}  # on {database.server.node}, to roll back"
@@ -195,9 +200,10 @@ def promote_dump(restore: Restore) -> Restored:
 
 
 def discard_dump(restore: Restore) -> None:
-    """Delete the spooled dump and the trial database, if any."""
+    """Delete the spooled dump and the trial database with its user, if any."""
     fsops.remove(_spool_path(restore))
-    _query(restore.database.server, f"DROP DATABASE IF EXISTS `{restore.database.name}{STAGING_SUFFIX}`")
+    trial = restore.database.name + STAGING_SUFFIX
+    _query(restore.database.server, _drop_user(trial), f"DROP DATABASE IF EXISTS `{trial}`")
 
 
 def _spool_path(restore: Restore) -> Path:
@@ -216,21 +222,25 @@ def _choose_collation(server: DatabaseServer, name: str, dump: MariadbDump) -> s
     return next(iter((*_query(server, f"{select}'{name}'"), *usual)), "utf8mb4_general_ci")
 
 
-def _load_database(restore: Restore, database: str, options: str, contents: Iterable[bytes]) -> None:
+def _load_database(
+    restore: Restore, database: str, options: str, contents: Iterable[bytes], *, user: str
+) -> None:
     """Recreate `database` from `contents`, dropping it on failure. A marker table exists until it is done."""
     server = restore.database.server
     restore.doing(f"loading the dump into {database}")
     try:
-        (usual,) = _query(
+        _query(
             server,
             f"DROP DATABASE IF EXISTS `{database}`",  # `OR REPLACE` fails halfway on a foreign key
-            f"CREATE DATABASE `{database}` {options}",
+            f"CREATE DATABASE `{database}`",
             f"CREATE TABLE `{database}`.{HALF} (n int)",
-            # A dumped row can be twice as long. A session keeps the limit with which it started.
-            "SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824",
         )
-        client = _client_command(server, _LOAD_SETTINGS, f"@@GLOBAL.max_allowed_packet = {usual}")
-        run_sql(server, (*client, database), chain(contents, [b"DELIMITER ;\nCOMMIT;\n"]), "\n")
+        # The options come from the dump too. They share its first line, which preserves line numbers.
+        start = f"ALTER DATABASE `{database}` {options}; " if options.strip() else ""
+        script = chain([os.fsencode(start)], contents, [b"DELIMITER ;\nCOMMIT;\n"])
+        client = ("mariadb", f"--user={user}", *_client_options(_LOAD_SETTINGS), database)
+        with _temporary_account(restore.database, user, database) as login, _large_packets(server):
+            run_sql(server, *login.authenticate(client, script), "\n")
         if database == restore.database.name:
             restore.end_watch()
         _query(server, f"DROP TABLE `{database}`.{HALF}")
@@ -238,6 +248,57 @@ def _load_database(restore: Restore, database: str, options: str, contents: Iter
         with suppress(RestoreError):
             _query(server, f"DROP DATABASE IF EXISTS `{database}`")
         raise
+
+
+@contextmanager
+def _temporary_account(consumer: Database, user: str, database: str) -> Iterator[LoadLogin]:
+    """Yield an account named `user` that has privileges only on `database`.
+
+    Only an administrator can name another account as a definer. For the final load, the account therefore
+    takes the name of the consumer's locked login, which is renamed until the load ends.
+    """
+    server, login, is_trial = consumer.server, LoadLogin(user), database != consumer.name
+    pattern = database.replace("_", r"\_")
+    try:
+        _query(
+            server,
+            _drop_user(user) if is_trial else f"RENAME USER {user} TO {user}{STAGING_SUFFIX}",
+            f"CREATE USER {user} IDENTIFIED BY PASSWORD '{password_hash(login.password)}'",
+            f"GRANT ALL PRIVILEGES ON `{pattern}`.* TO {user}",
+        )
+        yield login
+    finally:
+        with suppress(RestoreError):  # `discard_dump` or the next pull repairs the accounts
+            if is_trial:
+                _query(server, _drop_user(user))
+            else:
+                _reinstate_logins(consumer)
+
+
+def _reinstate_logins(database: Database) -> None:
+    """Replace any temporary account with the login whose name it took."""
+    users = _query(database.server, _USERS)
+    for login in (f"{database.name}_a", f"{database.name}_b"):
+        if login + STAGING_SUFFIX in users:
+            _query(database.server, _drop_user(login), f"RENAME USER {login}{STAGING_SUFFIX} TO {login}")
+
+
+def _drop_user(user: str) -> str:
+    """The client of an aborted load keeps running in the container, so end its session too."""
+    return f"DROP USER IF EXISTS {user}; KILL USER {user}"
+
+
+@contextmanager
+def _large_packets(server: DatabaseServer) -> Iterator[None]:
+    """Raise the packet limit, which no session can set for itself. A dumped row can be twice as long."""
+    (usual,) = _query(
+        server, "SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824"
+    )
+    try:
+        yield
+    finally:
+        with suppress(RestoreError):  # a restart resets it too
+            _query(server, f"SET GLOBAL max_allowed_packet = {usual}")
 
 
 def _back_up_database(restore: Restore, backup_name: str, growth: int) -> str:
@@ -286,6 +347,7 @@ def _lock_out_consumer(restore: Restore, known: tuple[str, ...]) -> Iterator[Non
     """
     server = restore.database.server
     with restore.without_pulls():
+        _reinstate_logins(restore.database)  # after a killed load
         logins = _unlocked_logins(restore.database) or known
         try:
             _query(server, *(f"ALTER USER {each} ACCOUNT LOCK; KILL USER {each}" for each in logins))
@@ -318,14 +380,15 @@ def _list_routines_and_events(server: DatabaseServer, name: str) -> list[str]:
 
 def _query(server: DatabaseServer, *statements: str) -> list[str]:
     """Run statements as the administrator, and return all result rows."""
-    return run_sql(server, _client_command(server), (os.fsencode(f"{each};\n") for each in statements), "\n")
+    client = (*_admin_command(server, "mariadb"), *_client_options())
+    return run_sql(server, client, (os.fsencode(f"{each};\n") for each in statements), "\n")
 
 
-def _client_command(server: DatabaseServer, *settings: str) -> tuple[str, ...]:
-    """Return the client command. Binary mode disables all client commands except DELIMITER."""
+def _client_options(*settings: str) -> tuple[str, ...]:
+    """Return the client's options. Binary mode disables all client commands except DELIMITER."""
     options = ("--binary-mode", "--comments", "--skip-column-names", "--default-character-set=utf8mb4")
     first = f"--init-command=SET {', '.join((_SESSION_SETTINGS, *settings))}"
-    return (*_admin_command(server, "mariadb"), *options, first)
+    return (*options, "--local-infile=0", first)
 
 
 def _admin_command(server: DatabaseServer, program: str) -> tuple[str, ...]:

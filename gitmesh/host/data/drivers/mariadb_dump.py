@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from os import fsdecode, fsencode
 
 from gitmesh.host.data.drivers.database import Restore, RestoreError
@@ -38,6 +38,7 @@ _SERVER_STATEMENT = re.compile(
     r"(?i)(?:/\*M?!\d+)?\s*"
     r"(?:DROP (?:DATABASE|SCHEMA)|SET (?:@@)?GLOBAL|CHANGE (?:MASTER|REPLICATION)|(?:START|STOP) SLAVE"
     r"|(?:CREATE|ALTER|DROP) (?:/\*.*?\*/ |OR REPLACE )?(?:USER|ROLE|SERVER) |GRANT |REVOKE |(?:UN)?INSTALL "
+    r"|SET (?:@@SESSION\.|SESSION )?SQL_LOG_BIN"
     r"|SET (?:DEFAULT )?ROLE |IF current_user|EXECUTE IMMEDIATE CONCAT\('SET ROLE|CREATE .* SONAME '[^']*';)"
 )
 """A server-level statement, including the accounts and plugins that `--system` appends."""
@@ -62,10 +63,10 @@ _ENDS_IN_2038 = re.compile(r"-- Server version\s+(?:10|11\.[0-4])\.")
 
 
 class MariadbDump:
-    """A streaming filter for one dump. `users` are the target server's accounts, as `user@host`."""
+    """A streaming filter for one dump."""
 
-    def __init__(self, restore: Restore, users: Collection[str]) -> None:
-        self._restore, self._users = restore, users
+    def __init__(self, restore: Restore) -> None:
+        self._restore = restore
         self.options: str | None = None
         """The options of the dump's `CREATE DATABASE`, including the collation."""
         self.collations: Counter[str] = Counter()
@@ -160,7 +161,7 @@ class MariadbDump:
             return self._strip_database_name(statement)
         if _SESSION.match(statement) and "insert_history=" in statement:
             self._has_history = self._ends_in_2038 and "insert_history=1" in statement
-        return _DEFINER.sub(self._rewrite_definer, self._strip_database_name(statement), count=1)
+        return _DEFINER.sub("DEFINER=CURRENT_USER", self._strip_database_name(statement), count=1)
 
     def _strip_database_name(self, statement: str) -> str:
         """Remove the database name wherever it is resolved at creation. Routine bodies are only text."""
@@ -176,11 +177,6 @@ class MariadbDump:
         self._body_names_database = self._body_names_database or bool(spells)
         return _ALTER.sub("ALTER DATABASE ", head) + each_row + body
 
-    def _rewrite_definer(self, found: re.Match[str]) -> str:
-        """Return the DEFINER clause, naming the consumer for an unknown user or another database's dump."""
-        name, account = self._restore.database.name, f"{_unquote(found[1])}@{_unquote(found[2] or '')}"
-        return f"DEFINER=`{name}_a`" if self._restore.is_foreign or account not in self._users else found[0]
-
     def remarks(self) -> tuple[str, ...]:
         """Return warnings about objects and data that differ after the restore."""
         source, remarks = self._restore.source, []
@@ -195,21 +191,6 @@ class MariadbDump:
                 f"are rounded: {named}"
             )
         return tuple(remarks)
-
-
-def rewrite_for_trial(dump: Iterable[bytes], name: str, trial: str) -> Iterator[bytes]:
-    """Yield a filtered dump of database `name`, rewritten for loading into the database `trial`.
-
-    Views and functions lose their definer, which has no privileges there, so a view that calls a function
-    would fail. Events are redirected so that they cannot reach the live database.
-    """
-    for statement in split_statements(dump):
-        if not statement.startswith(_ROW_STATEMENTS) and "DEFINER" in statement:
-            is_event = " EVENT " in statement
-            changed = re.sub(rf"\b{name}(?=`?\.)", trial, statement) if is_event else statement
-            yield fsencode(re.sub(r"DEFINER=[^ *]+ (?=SQL|FUNCTION|AGGREGATE)", "", changed, count=1))
-        else:
-            yield fsencode(statement)
 
 
 def split_statements(dump: Iterable[bytes]) -> Iterator[str]:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
-import uuid
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from contextlib import ExitStack, suppress
-from itertools import chain
 from pathlib import Path
 from typing import IO
 
@@ -29,19 +26,14 @@ from gitmesh.host.data.drivers.database import (
     missing_object_warnings,
     missing_table_warnings,
     run_in_container,
-    run_sql,
     write_dump,
 )
 from gitmesh.host.data.drivers.postgres_dump import NO_EXTENSIONS, PostgresDump
+from gitmesh.host.data.drivers.postgres_load import ROLES, PostgresLoad, Psql
 
 _DATABASES = "SELECT datname FROM pg_database"
-_ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
-_TRUSTED_EXTENSIONS = """SELECT name FROM pg_available_extension_versions v
-JOIN pg_available_extensions USING (name)
-WHERE version = default_version AND to_jsonb(v) ->> 'trusted' = 'true'"""
-"""PostgreSQL 12 has no column `trusted`."""
 _ALLOWS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = '{}'"
 """A query that returns no row if the database does not exist."""
 _DEFAULT_SETTINGS_WARNING = (
@@ -67,7 +59,7 @@ def database_size(database: Database) -> int | None:
 
 
 def has_login(database: Database) -> bool:
-    return database.name in _query(database.server, "postgres", _ROLES)
+    return database.name in _query(database.server, "postgres", ROLES)
 
 
 def export_dump(database: Database, file: Path, *, final: bool) -> None:
@@ -85,8 +77,7 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
         raise RestoreError(
             "the file was not recognised as pg_dump or pg_dumpall output\nload other SQL files with psql"
         )
-    roles = _query(server, "postgres", _ROLES)
-    if name not in roles:
+    if not has_login(restore.database):
         raise RestoreError(f"the server has no role {name} yet", "sudo gitmesh pull")
     allows = _query(server, "postgres", _ALLOWS_CONNECTIONS.format(name))
     if allows == ["f"]:
@@ -96,16 +87,16 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
             "allow connections again; the restore closes open sessions itself",
             f"podman exec {server.container} psql --username={server.login} postgres -c {opens}",
         )
-    dump = PostgresDump(restore, roles, _query(server, "postgres", _TRUSTED_EXTENSIONS))
     discard_dump(restore)  # left by an interrupted restore
     with ExitStack() as stack:
         if is_archive:
             unpack = ("pg_restore", "--create", "--file=-")
             backup = stack.enter_context(filter_in_container(server, *unpack, source=backup))
-        is_described = _load_staging_database(restore, dump, normalised_lines(backup))
+        load = PostgresLoad(Psql(server), restore, normalised_lines(backup), into=name + STAGING_SUFFIX)
+        is_described = _load_staging_database(restore, load)
     unsettled = (_DEFAULT_SETTINGS_WARNING,) if allows and not is_described else ()
     new_tables = _query(server, name + STAGING_SUFFIX, _TABLES)
-    remarks = (*(_compare_with_current(restore, new_tables) if allows else ()), *dump.remarks(), *unsettled)
+    remarks = (*(_compare_with_current(restore, new_tables) if allows else ()), *load.remarks(), *unsettled)
     # A synchronous commit also flushes the load's asynchronous ones.
     flush = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" ALLOW_CONNECTIONS true'
     databases = _query(server, "postgres", "SET synchronous_commit = local", flush, _DATABASES)
@@ -133,8 +124,10 @@ def promote_dump(restore: Restore) -> Restored:
 
 
 def discard_dump(restore: Restore) -> None:
-    """Drop the staging database, if any."""
-    _drop_database(restore.database.server, restore.database.name + STAGING_SUFFIX)
+    """Drop the staging database and its login, if any."""
+    server, staging = restore.database.server, restore.database.name + STAGING_SUFFIX
+    _drop_database(server, staging)
+    _query(server, "postgres", f'DROP ROLE IF EXISTS "{staging}"')
 
 
 def _compare_with_current(restore: Restore, new_tables: Collection[str]) -> tuple[str, ...]:
@@ -156,27 +149,14 @@ def _compare_with_current(restore: Restore, new_tables: Collection[str]) -> tupl
     )
 
 
-def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
-    """Create and fill the staging database, and return whether its locale and settings were known.
-
-    A single transaction would hold one lock per large object and run out of locks.
-    """
+def _load_staging_database(restore: Restore, load: PostgresLoad) -> bool:
+    """Create and fill the staging database, and return whether its locale and settings were known."""
     server, name = restore.database.server, restore.database.name
-    new = name + STAGING_SUFFIX
-    contents = dump.contents(lines)
-    first = next(contents, b"")
+    new, dump = name + STAGING_SUFFIX, load.dump
     described = dump if dump.options is not None else _dump_current_settings(restore) or dump
-    _query(
-        server,
-        "postgres",
-        f'CREATE DATABASE "{new}" {described.options or "TEMPLATE template0;"}',
-        f'ALTER DATABASE "{new}" OWNER TO "{name}"',
-        f'REVOKE ALL ON DATABASE "{new}" FROM PUBLIC',
-    )
-    search_path = described.search_path()
-    before = [*_restrict_command(server), b"SET synchronous_commit = off;\n", os.fsencode(search_path)]
+    load.create_database(described.options)
     try:
-        run_sql(server, _psql_command(server, new), chain(before, [first], contents), "\0")
+        load.fill(described.search_path())
     except RestoreError as error:
         why = f"\n{NO_EXTENSIONS}" if dump.lacks_extensions and "does not exist" in str(error) else ""
         fix = error.command or _search_path_fix(restore, str(error))
@@ -188,9 +168,7 @@ def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable
     )
     with suppress(RestoreError):  # the next pull reassigns the rest and reports failures
         _query(server, new, "SET synchronous_commit = off", *reassignments)
-    with suppress(RestoreError):  # index functions may fail, and autovacuum analyses later
-        _query(server, new, search_path, "ANALYZE")
-    _query(server, new, described.settings(new))
+    load.apply_settings(described)
     return described.options is not None
 
 
@@ -215,20 +193,12 @@ def _dump_current_settings(restore: Restore) -> PostgresDump | None:
     """
     server, name = restore.database.server, restore.database.name
     options = (f"--username={server.login}", "--create", "--schema-only", "--exclude-schema=*", name)
-    dump = PostgresDump(replace(restore, source=name), _query(server, "postgres", _ROLES))
+    dump = PostgresDump(replace(restore, source=name), _query(server, "postgres", ROLES))
     try:
         list(dump.contents(run_in_container(server, "pg_dump", *options).splitlines(keepends=True)))
     except RestoreError:
         return None
     return dump
-
-
-def _restrict_command(server: DatabaseServer) -> Iterator[bytes]:
-    """Yield the line that disables psql's meta-commands, if psql supports it (17.6, 16.10)."""
-    line = f"\\restrict {uuid.uuid4().hex}\n".encode()
-    with suppress(RestoreError):
-        run_in_container(server, *_psql_command(server, "postgres"), feed=[line])
-        yield line
 
 
 def _promote_staging_database(restore: Restore, backup_name: str, databases: Collection[str]) -> None:
@@ -263,12 +233,4 @@ def _drop_database(server: DatabaseServer, database: str) -> None:
 
 
 def _query(server: DatabaseServer, database: str, *statements: str) -> list[str]:
-    """Run statements with a search path that excludes consumer objects, and return all result fields."""
-    script = ";\n".join(("SET search_path = pg_catalog", *statements, ""))
-    return run_sql(server, _psql_command(server, database), [os.fsencode(script)], "\0")
-
-
-def _psql_command(server: DatabaseServer, database: str) -> tuple[str, ...]:
-    options = ("--no-psqlrc", "--quiet", "--echo-errors", "--set=ON_ERROR_STOP=1")
-    plain = ("--no-align", "--tuples-only", "--field-separator-zero", "--record-separator-zero")
-    return ("psql", *options, *plain, f"--username={server.login}", f"--dbname={database}")
+    return Psql(server).query(database, *statements)

@@ -11,7 +11,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from os import fsdecode, fsencode
 
-from gitmesh.host.data.drivers.database import Restore, RestoreError
+from gitmesh.host.data.drivers import postgres_grammar as grammar
+from gitmesh.host.data.drivers.database import DumpSelection, RestoreError
 
 _NAME = r'(?:"(?:[^"]|"")+"|[\w$]+)'
 _OPENING_DELIMITER = re.compile(r"""--|/\*|'|"|(?<![\w$])\$(?:[^\W\d]\w*)?\$""")
@@ -24,7 +25,12 @@ _DATABASE_STATEMENT = re.compile(
 )
 _ROLE_SEARCH_PATH = re.compile(rf"ALTER ROLE ({_NAME})( SET search_path .*)", re.DOTALL)
 _SEARCH_PATH = re.compile(r' SET "?search_path"? TO (.*);\s*', re.DOTALL)
-_EXTENSION = re.compile(rf"CREATE EXTENSION (?:IF NOT EXISTS )?({_NAME})")
+_EXTENSION_COMMENT = re.compile(rf"COMMENT ON EXTENSION ({_NAME})")
+_PREAMBLE = re.compile(
+    r"(?:CREATE(?: OR REPLACE)?|ALTER|COMMENT ON) (?:SCHEMA|EXTENSION|COLLATION|PROCEDURAL) "
+)
+"""The statements that a dump can contain before its last extension."""
+_ROW_STATEMENTS = ("COPY ", "INSERT INTO ", "SELECT pg_catalog.setval(")
 _OWNER = re.compile(rf"(ALTER (.*) OWNER TO )({_NAME});\s*", re.DOTALL)
 _POLICY = re.compile(
     rf"(CREATE POLICY {_NAME} ON {_NAME}\.{_NAME}[A-Z ]*? TO )({_NAME}(?:, {_NAME})*)(.*)", re.DOTALL
@@ -53,7 +59,25 @@ _USERS_SCHEMA = re.compile(r"""(['"])\$user\1""")
 class PostgresDump:
     """A streaming filter for one dump. `roles` and the `trusted` extensions are the target server's."""
 
-    def __init__(self, restore: Restore, roles: Collection[str], trusted: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        restore: DumpSelection,
+        roles: Collection[str],
+        trusted: Collection[str] = (),
+        *,
+        superusers: Collection[str] = (),
+        as_administrator: bool = False,
+    ) -> None:
+        name = restore.database.name
+        self._as_administrator = as_administrator
+        self._forbidden_owners = {*superusers, *restore.database.neighbours, f"{name}_a", f"{name}_b"}
+        self._is_preamble, self._is_in_rows = True, False
+        self.encoding = ""
+        """The statement that selects the dump's encoding."""
+        self.preparations: list[str] = []
+        """The administrator's statements that create schemas and extensions before the load."""
+        self.privileges: list[str] = []
+        """The administrator's statements that grant privileges after the load."""
         self._own_extensions = set(trusted) - set(restore.database.extensions)
         self._restore, self._roles = restore, {*roles, "PUBLIC"}
         self.options: str | None = None
@@ -72,8 +96,9 @@ class PostgresDump:
         )
 
     def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield the source database's statements and rows. `options` is set before the first item.
+        """Yield the source database's statements and rows.
 
+        `options`, `encoding` and `preparations` are set before the first item.
         Raises `RestoreError` for an unusable dump, at the latest after the last item.
         """
         lines, held = iter(dump), []
@@ -81,7 +106,7 @@ class PostgresDump:
             kept = self._filter_statement(statement)
             if kept:
                 held.append(kept)
-            if kept and not kept.startswith(_SESSION):
+            if kept and not self._is_preamble:
                 yield fsencode("".join(held))
                 held.clear()
             if _COPY.fullmatch(statement):
@@ -91,6 +116,7 @@ class PostgresDump:
                     if row == b"\\.\n":
                         break
         self._validate()
+        yield fsencode("".join(held))
 
     def _filter_statement(self, statement: str) -> str:
         """Return the statement as it should run, or "" to skip it."""
@@ -103,11 +129,37 @@ class PostgresDump:
         elif self._in_source_database and _PUBLIC.match(statement):
             self.lacks_extensions = True
         elif self._in_source_database and not _SKIPPED_SETTING.match(statement):
+            if grammar.ENCODING.fullmatch(statement):
+                self.encoding = statement
             if statement.startswith(_SESSION):
                 return "" if "('search_path', ''," in statement else statement  # see `search_path`
             self._has_begun = self._has_begun or not _CLEAN_STATEMENT.match(statement)
-            return self._rewrite_statement(statement) if self._has_begun else ""
+            if self._has_begun and not self._record_preparation(statement):
+                return self._switch_role(statement) + self._rewrite_statement(statement)
         return ""
+
+    def _record_preparation(self, statement: str) -> bool:
+        """Save a schema or extension at the dump's start, and return whether the statement was one."""
+        ours = f'"{self._restore.database.name}"'
+        self._is_preamble = self._is_preamble and bool(_PREAMBLE.match(statement))
+        if not self._is_preamble:
+            return False
+        if found := grammar.SCHEMA.fullmatch(statement):
+            self._schemas.add(_unquote(found[1]))
+            self.preparations.append(f"CREATE SCHEMA {found[1]} AUTHORIZATION {ours}")
+        elif found := grammar.EXTENSION.fullmatch(statement):
+            self.lacks_extensions = False
+            # An extension's owner cannot be changed later.
+            role = ours if _unquote(found[1]) in self._own_extensions else "NONE"
+            self.preparations += (f"SET ROLE {role}", statement, "SET ROLE NONE")
+        return found is not None
+
+    def _switch_role(self, statement: str) -> str:
+        """Return any role change that `statement` needs. Only the login may fill extensions' tables."""
+        was_in_rows, self._is_in_rows = self._is_in_rows, statement.startswith(_ROW_STATEMENTS)
+        if self._as_administrator or self._is_in_rows == was_in_rows:
+            return ""
+        return "SET ROLE NONE;\n" if self._is_in_rows else f'SET ROLE "{self._restore.database.name}";\n'
 
     def _read_meta_line(self, line: str) -> None:
         """Track the current database and the dump's boundaries from a comment or psql command."""
@@ -129,6 +181,10 @@ class PostgresDump:
         """Save a statement about the source database itself (options, settings, grants) for later."""
         if _unquote(found["name"]) == self._restore.source:
             if found["verb"].startswith("CREATE"):
+                if not grammar.DATABASE_OPTIONS.fullmatch(found["rest"]):
+                    raise RestoreError(
+                        "the dump's CREATE DATABASE has options that pg_dump does not write; remove them"
+                    )
                 self.options = found["rest"]
             else:
                 self._properties.append(found)
@@ -137,19 +193,22 @@ class PostgresDump:
         """Return the statement with replaced roles mapped to the consumer, or "" if it cannot apply here."""
         ours = f'"{self._restore.database.name}"'
         self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
-        if statement.startswith("CREATE SCHEMA "):
-            self._schemas.add(_unquote(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
-        elif found := _EXTENSION.match(statement):
-            self.lacks_extensions = False
-            # Its owner cannot be changed later, and the statement in NO_EXTENSIONS names no schema.
-            role = ours if _unquote(found[1]) in self._own_extensions else "NONE"
-            return f"BEGIN; SET LOCAL ROLE {role}; SET LOCAL search_path = public;\n{statement}COMMIT;\n"
-        elif statement.startswith(_RIGHTS):
-            return statement if self._roles_exist(_GRANTEE.findall(statement)) else ""
+        if found := _EXTENSION_COMMENT.match(statement):
+            # Only its owner may comment on an extension, which already has its default comment.
+            is_own = _unquote(found[1]) in self._own_extensions - {"plpgsql"}
+            return statement if is_own or self._as_administrator else ""
+        if statement.startswith(_RIGHTS):
+            if not self._roles_exist(_GRANTEE.findall(statement)):
+                return ""
+            if not self._as_administrator and grammar.PRIVILEGES.fullmatch(statement):
+                self.privileges.append(statement)
+                return ""
         elif found := _OWNER.fullmatch(statement):
             owner = _unquote(found[3])
             self._owners[owner] += found[2].startswith("TABLE ")
-            if self._is_replaced_role(owner):
+            if self._is_replaced_role(owner) or (
+                owner in self._forbidden_owners and not self._as_administrator
+            ):
                 return "" if found[2].startswith(_SUPERUSER_OBJECTS) else f"{found[1]}{ours};\n"
         elif (found := _POLICY.fullmatch(statement)) and self._is_replaced_role(
             app := self._application_role
@@ -220,11 +279,16 @@ class PostgresDump:
             ):
                 general.append(f'{verb}"{database}"{rest}')
         quoted = '"' + app.replace('"', '""') + '"'
-        return "".join(
+        statements = [
             # Otherwise the consumer would search the schema with its own name and find no tables.
             _USERS_SCHEMA.sub(lambda _: quoted, each) if has_schema and " search_path " in each else each
             for each in (*general, *from_role)
-        )
+        ]
+        if not all(map(grammar.DATABASE_PROPERTY.fullmatch, statements)):
+            raise RestoreError(
+                "the dump has a database setting, comment or grant that pg_dump does not write; remove it"
+            )
+        return "".join(statements)
 
     def remarks(self) -> tuple[str, ...]:
         """Return warnings about objects that were skipped or may behave differently."""
