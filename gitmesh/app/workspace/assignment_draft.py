@@ -10,7 +10,6 @@ from msgspec import Struct
 from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
-from gitmesh.core.model.isolation import NO_OUTBOUND
 from gitmesh.core.model.mesh import Assignment, Json, Module
 from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.core.resolve.public_names import default_names
@@ -146,9 +145,10 @@ def _copyable_settings(assignment: Assignment) -> dict[str, Json]:
         "grants": list(assignment.grants),
         "connects": list(assignment.connects),
     }
+    settings = {key: value for key, value in settings.items() if value}
     if assignment.outbound is not None:
-        settings["outbound"] = list(assignment.outbound) or NO_OUTBOUND
-    return {key: value for key, value in settings.items() if value}
+        settings["outbound"] = list(assignment.outbound)
+    return settings
 
 
 def set_default_names(draft: AssignmentDraft, id_: str) -> list[str]:

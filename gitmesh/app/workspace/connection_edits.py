@@ -26,7 +26,7 @@ def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> 
         return draft_edit(draft, id_)
 
     if (key, value) == ("outbound", NO_OUTBOUND):
-        draft.put([name], NO_OUTBOUND)
+        draft.put([name], [])
     else:
         entries = _valid_entries(mesh, name, value)
         if key == "connects+":

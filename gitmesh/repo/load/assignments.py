@@ -14,7 +14,6 @@ from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.container_settings import setting_key
-from gitmesh.core.model.isolation import NO_OUTBOUND
 from gitmesh.core.model.mesh import (
     Assignment,
     Contract,
@@ -76,7 +75,7 @@ def read_assignment(
         uses=tuple(settings.get("uses", ())),
         stopped=settings.get("stopped", False),
         connects=tuple(settings.get("connects", ())),
-        outbound=_read_outbound(settings.get("outbound")),
+        outbound=tuple(settings["outbound"]) if "outbound" in settings else None,
         auto_use=settings.get("auto-use", False),
         without=tuple(settings.get("without", ())),
         values=settings.get("values", {}),
@@ -90,12 +89,6 @@ def read_assignment(
         from_={name: _read_source(each) for name, each in settings.get("from", {}).items()},
         restore=decode(RestoreRequest, settings["restore"]) if "restore" in settings else None,
     )
-
-
-def _read_outbound(value: Json) -> tuple[str, ...] | None:
-    if value is None:
-        return None
-    return () if value == NO_OUTBOUND else tuple(value)
 
 
 def _read_source(entry: Mapping[str, Json]) -> SourceDatabase:

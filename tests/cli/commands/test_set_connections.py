@@ -76,6 +76,6 @@ def test_removing_the_target_leaves_only_a_warning() -> None:
 
 def test_overriding_a_spread_keeps_its_limits(mesh: Path) -> None:
     (mesh / GATE_FILE).unlink()
-    write_mesh(mesh, {"spreads/gate.yaml": "module: gate\nevery: true\noutbound: none\nconnects: [app]\n"})
+    write_mesh(mesh, {"spreads/gate.yaml": "module: gate\nevery: true\noutbound: []\nconnects: [app]\n"})
     gate = gate_after("set gate@sparta env.TZ=UTC")
     assert (gate.spread, gate.connects, gate.outbound) == (None, ("app",), ())

@@ -127,13 +127,13 @@ def test_malformed_entries_are_refused(keys: dict[str, object]) -> None:
 def test_older_formats_publish_nothing_new_and_refuse_the_keys() -> None:
     published = json.dumps(encode(build_declarations(resolved({}, mesh_file(release="0.3.0")))))
     assert not any(f'"{key}"' in published for key in ("connects", "outbound", "isolation", "exposure"))
-    files = mesh_file("isolation: enforce\n", "0.3.0") | gate(connects=["app"], outbound="none")
+    files = mesh_file("isolation: enforce\n", "0.3.0") | gate(connects=["app"], outbound=[])
     assert codes(resolved({}, files)) == [Code.RELEASE_NEEDED] * 3
 
 
 def test_plan_shows_paths_and_restarts_nothing() -> None:
     old = resolved({}, gate(connects=["node:athens:53/udp"]))
-    new = resolved({}, gate(connects=["app"], outbound="none") | mesh_file("isolation: enforce\n"))
+    new = resolved({}, gate(connects=["app"], outbound=[]) | mesh_file("isolation: enforce\n"))
     assert steps(old, new) == {
         ("gate@sparta", Verb.CLOSE_PATH, "node:athens:53/udp"),
         ("gate@sparta", Verb.OPEN_PATH, "app@athens:31000/tcp"),
