@@ -71,10 +71,11 @@ def run_on_host(
 
 
 @contextmanager
-def in_network_of(process: int) -> Iterator[None]:
-    """Run this thread and its new child processes in another network namespace."""
+def in_network_of(owner: int | Path) -> Iterator[None]:
+    """Run this thread and its new child processes in the network namespace of a process or file."""
+    namespace = owner if isinstance(owner, Path) else Path(f"/proc/{owner}/ns/net")
     setns = ctypes.CDLL(None).setns
-    with Path("/proc/thread-self/ns/net").open() as own, Path(f"/proc/{process}/ns/net").open() as other:
+    with Path("/proc/thread-self/ns/net").open() as own, namespace.open() as other:
         assert setns(other.fileno(), 0) == 0
         try:
             yield

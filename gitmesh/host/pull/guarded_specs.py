@@ -1,17 +1,20 @@
-"""Adjust the port guards while services and the edge are between nodes."""
+"""Adjust the guard for services that do not run as declared, such as during a move or after a rollback."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import MESH_MODULE, AssignmentSpec, Declaration, GuardSpec
 from gitmesh.core.model.relay import RELAY_PORT
 from gitmesh.host.data.journal import load_journals
+from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.relay_unit import installed_relays
+from gitmesh.trust.declaration_bytes import read_declaration
 
 
 def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, AssignmentSpec]:
@@ -25,7 +28,9 @@ def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, Assign
     for id_ in node.applied_ids() if node.root.exists(GUARD_SCRIPT) else ():
         if id_ in specs and id_ not in held:
             continue
-        earlier = node.applied_declaration(id_)
+        earlier = None
+        with suppress(DamagedStateError):
+            earlier = node.applied_declaration(id_)
         if earlier is None or id_ not in earlier.assignments:
             continue
         running = earlier.assignments[id_]
@@ -37,6 +42,25 @@ def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, Assign
         guards += (GuardSpec(declaration.address, each.port, each.sources) for each in for_proxy)
         specs[f"{MESH_MODULE}@{node.name}"] = AssignmentSpec(MESH_MODULE, guards=tuple(guards))
     return specs
+
+
+def with_running_paths(node: LocalNode, declaration: Declaration) -> Declaration:
+    """Return the declaration, plus the connections of each earlier version that still runs or drains."""
+    if declaration.isolation is None:
+        return declaration
+    specs, newest = dict(declaration.assignments), node.state.accepted_name()
+    by_bundle: dict[str, set[str]] = {}
+    for id_, applied in node.state.applied().assignments.items():
+        bundles = {applied.bundle, *(each.bundle for each in applied.draining.values())}
+        for bundle in bundles - {"", newest}:
+            by_bundle.setdefault(bundle, set()).add(id_)
+    for bundle, ids in by_bundle.items():
+        with suppress(DamagedStateError):  # the declared connections remain
+            files = node.state.accepted(bundle)
+            earlier = read_declaration(files["declaration.json"], files).assignments if files else {}
+            for id_ in ids.intersection(earlier, specs):
+                specs[id_] = replace(specs[id_], connects=(*specs[id_].connects, *earlier[id_].destinations))
+    return replace(declaration, assignments=specs)
 
 
 def _also_admitting(spec: AssignmentSpec, others: Iterable[GuardSpec]) -> AssignmentSpec:

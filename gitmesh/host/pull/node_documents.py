@@ -12,6 +12,7 @@ from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.image_check import ImageFinding
+from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Phase
 from gitmesh.core.model.transfer import TransferProgress
@@ -190,7 +191,13 @@ def answers_by_node(
 
 
 def sign_outgoing(
-    ref: str, sent: SentDocument, verified: VerifiedBundle, sign: SigningKey, capacity: Capacity | None
+    ref: str,
+    sent: SentDocument,
+    verified: VerifiedBundle,
+    sign: SigningKey,
+    capacity: Capacity | None,
+    *,
+    blocked: tuple[BlockedConnection, ...] | None,
 ) -> dict[str, bytes]:
     """Sign `sent` as the kind of document that `ref` holds, and return the file by name."""
     node, mesh, epoch, content = verified.slice.node, verified.mesh, verified.slice.epoch, sent.said
@@ -236,6 +243,7 @@ def sign_outgoing(
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
             capacity=capacity,
+            blocked=blocked,
         )
         if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
             blob = sign_document(summarise_report(report), [sign])

@@ -33,6 +33,7 @@ from gitmesh.host.pull.git_disk import copy_loose_objects, hosted_repositories
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import is_report_unchanged, sign_outgoing
 from gitmesh.host.pull.surroundings import data_folders
+from gitmesh.host.runtimes.guard.blocked import blocked_connections
 from gitmesh.repo.git.transport import RepoError, init_bare
 
 
@@ -134,11 +135,15 @@ class Sender(Struct, frozen=True):
     def _sign_documents(self, due: Mapping[str, SentDocument]) -> dict[str, Mapping[str, bytes]]:
         verified = self.newest.verified
         sign = self.node.keys.signing_key(verified.slice.sign)
-        capacity = None
+        capacity, blocked = None, None
         if self._report_ref in due and can_read(verified.deploy.formats or FIRST_RELEASE, V0_4):
             # The figures always change. They stay out of the outbox, so they never make a report due.
             capacity = measure_capacity(self.node.root.path, data_folders(self.newest.declaration))
-        return {ref: sign_outgoing(ref, sent, verified, sign, capacity) for ref, sent in due.items()}
+            blocked = blocked_connections(self.node.root, self.newest.declaration) or None
+        return {
+            ref: sign_outgoing(ref, sent, verified, sign, capacity, blocked=blocked)
+            for ref, sent in due.items()
+        }
 
     def _sign_and_push(self, cache: Path, due: Mapping[str, SentDocument]) -> None:
         node = self.node

@@ -33,10 +33,10 @@ from gitmesh.host.pull.metrics import metrics_file
 from gitmesh.host.runtimes import init_job_rerun, job_condition, job_results, start_guard
 from gitmesh.host.runtimes.base import FILES, SECRETS
 from gitmesh.host.runtimes.dual_stack import release_forwarding
+from gitmesh.host.runtimes.guard.install import remove_guard
 from gitmesh.host.runtimes.images import remove_all_images
 from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
 from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
-from gitmesh.host.runtimes.port_guard import install_guard
 from gitmesh.host.runtimes.relay_unit import install_relay
 from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
@@ -207,7 +207,7 @@ def uninstall(
             root.remove(path)
         if not kept_in:
             release_forwarding(root)
-            install_guard(root, {})
+            remove_guard(root)
         install_relay(root, ())
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)

@@ -15,12 +15,14 @@ from functools import partial
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.markers import expectations
 from gitmesh.host.node.programs import DISPOSABLE_LABEL, ContainerError, last_line, podman, run
 from gitmesh.host.runtimes import start_guard, subnets
 from gitmesh.host.runtimes.base import FILES, SECRETS, container_files, hosts_path, text_file
+from gitmesh.host.runtimes.guard.install import load_guard
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.podman import hosts_text
 from gitmesh.host.runtimes.run_options import build_run_options
@@ -85,7 +87,10 @@ def ensure_network(root: RootDir, owner: MeshOwner, declaration: Declaration, as
         subnets.create_network(network, labels, declaration.hosts.values())  # only if subnets could clash
     if not _network_exists(network):
         podman("network", "create", *labels, network)
-    if root.exists(GUARD_SCRIPT):  # its rules name the network's bridge
+    # The rules name the network's bridge.
+    if declaration.isolation is Isolation.ENFORCE:
+        load_guard(root)
+    elif root.exists(GUARD_SCRIPT):
         run("sh", f"/{GUARD_SCRIPT}")
 
 

@@ -1,4 +1,4 @@
-"""Checks that podman's NAT rules and the port guard's rules are present in the firewall.
+"""Checks that podman's NAT rules and the guard's rules are present in the firewall.
 
 A firewall reload deletes them. A probe cannot detect that for UDP ports or outbound traffic, so this module
 reads the rules of netavark and CNI in iptables, and netavark's table in nftables.
@@ -29,13 +29,15 @@ _DRIVER = Path("/run/containers/networks/firewall/firewall-driver")
 _MASQUERADED = re.compile(r"(?:-A POSTROUTING -s|ip saddr) ([\d./]+) (?:.*-j (?:NETAVARK|CNI)-|jump nv_)")
 _FORWARDED = re.compile(r"(?:--to-destination|dnat ip to) ([\d.]+):")
 GUARD_SCRIPT, GUARD_TABLE = "usr/local/libexec/gitmesh-guard-ports", "gitmesh_guard"
+GUARD_CHAIN = "published"
+"""A chain that is never empty."""
 
 
 def lacks_guard_rules() -> bool:
-    """Return whether `port_guard` is installed but its rules are gone. Raises `ContainerError`."""
+    """Return whether the guard is installed but its rules are gone. Raises `ContainerError`."""
     return (
         Path("/", GUARD_SCRIPT).exists()
-        and "accept" not in run("nft", "list", "table", "inet", GUARD_TABLE).stdout
+        and "accept" not in run("nft", "list", "chain", "inet", GUARD_TABLE, GUARD_CHAIN).stdout
     )
 
 

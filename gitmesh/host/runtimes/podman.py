@@ -27,6 +27,7 @@ from gitmesh.core.model.health import (
     health_timeout,
 )
 from gitmesh.core.model.health_hosts import host_at_local_edge
+from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.schedule import job_timeout, zone_of
@@ -63,6 +64,7 @@ from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
+from gitmesh.host.runtimes.guard.install import load_guard
 from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.init_job_runner import (
     JobPendingError,
@@ -137,6 +139,7 @@ class PodmanRuntime:
         self._booting = not root.exists(APPLIED_SINCE_BOOT)
         self._probed: list[ProbeTarget] = []
         self._published: dict[Address, Reply] = {}
+        self._is_isolated = False
         self._image_deadline = 0.0
         self._job_images: set[str] = set()
         self._foreign_containers = ForeignContainers(root, declaration.mesh)
@@ -202,12 +205,19 @@ class PodmanRuntime:
         """
         if filled.containers[container].spec.starts_first:
             traffic_switch.require_nft()
+        self._require_isolation()
         image = filled.containers[container].spec.image
         self._fetch_image(image)
         self.fetch_for_jobs(filled)
         check_data_versions(self._root, filled, container, image_environment(image))
         if not self._installed_unit(filled.id, container):
             self._foreign_containers.check(filled, container)
+
+    def _require_isolation(self) -> None:
+        """Fail before a running container stops, if systemd would refuse to start its successor."""
+        if self._declaration.isolation is Isolation.ENFORCE and not self._is_isolated:
+            load_guard(self._root)
+            self._is_isolated = True
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
         """Download the images of jobs that declare their own."""

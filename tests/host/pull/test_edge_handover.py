@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import Mock, create_autospec
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import Declaration, GuardSpec
@@ -20,10 +21,10 @@ from gitmesh.host.pull.guarded_specs import guarded_specs
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.next_glance import watched_files
 from gitmesh.host.pull.steps.apply import _relay_ports
+from gitmesh.host.runtimes.guard.script import guard_script
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
-from gitmesh.host.runtimes.port_guard import guard_files
 from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE, install_relay, relay_command
-from gitmesh.host.runtimes.units import ETC_UNITS, MeshOwner
+from gitmesh.host.runtimes.units import ETC_UNITS
 from tests.core.resolve.test_edge_move import NEW, OLD, edge_move
 from tests.core.resolve.test_routes import assignment
 
@@ -52,8 +53,12 @@ def test_protected_service_admits_the_old_edge_until_the_handover(node: Any) -> 
 
 def test_containers_of_the_old_node_cannot_use_the_relay_port(node: Any) -> None:
     _, after = declarations("delphi")
-    script = guard_files(MeshOwner(after.mesh, after.name), guarded_specs(node, after), None)[GUARD_SCRIPT]
-    assert f"tcp dport {RELAY_PORT} ip daddr {NEW} reject" in script
+    script = guard_script(replace(after, assignments=guarded_specs(node, after)))
+    closed, admitted = f"{NEW} . {RELAY_PORT},", f'{NEW} . {RELAY_PORT} . "<{after.name}.mesh>",'
+    assert {each.strip() for each in script.splitlines() if f"{NEW} . {RELAY_PORT}" in each} == {
+        closed,
+        admitted,
+    }
 
 
 def test_relay_runs_only_while_the_edge_is_away(node: Any) -> None:

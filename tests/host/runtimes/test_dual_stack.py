@@ -8,11 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from gitmesh.core.model.declaration import DUAL_STACK, AssignmentSpec, ContainerSpec, PublishSpec
+from gitmesh.core.model.declaration import DUAL_STACK, AssignmentSpec, ContainerSpec, Declaration, PublishSpec
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT, PRINT_PUBLIC_ADDRESS, public_address_in
-from gitmesh.host.runtimes import port_guard
-from gitmesh.host.runtimes.dual_stack import subnet_of
-from gitmesh.host.runtimes.units import MeshOwner
+from gitmesh.host.runtimes.dual_stack import connect_script, subnet_of
+from gitmesh.host.runtimes.guard.script import guard_script
+from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from tests.lab.enclosure import Enclosure, enclosure
 from tests.real import require
 
@@ -75,17 +75,17 @@ def open_paths(node: Enclosure) -> set[tuple[str, str]]:
 
 
 @pytest.fixture
-def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[Enclosure]:
+def node() -> Iterator[Enclosure]:
     for program in ("nft", "ip", "busybox", "dnsmasq"):
         require(shutil.which(program), f"{program} is not installed")
-    monkeypatch.setattr(port_guard, "PODMAN", "true")
     container = ContainerSpec("image", publish=(PublishSpec(DUAL_STACK, 443, 80, "tcp", "public"),))
     specs = {"web@athens": AssignmentSpec("web", containers={"web": container})}
-    files = port_guard.guard_files(MeshOwner("id", "hellas"), specs, None)
+    declaration = Declaration("id", "hellas", "athens", "192.0.2.1", "/srv", assignments=specs)
+    files = {GUARD_SCRIPT: guard_script(declaration, "true"), CONNECT_SCRIPT: connect_script("true")}
     with enclosure() as made:
         shell(made, NETWORK + AWAIT_ROUTE)
-        for path in (port_guard.GUARD_SCRIPT, CONNECT_SCRIPT):
-            made.run("sh", "-ec", 'printf %s "$1" > $0; chmod +x $0', f"/{path}", files[path])
+        for path, text in files.items():
+            made.run("sh", "-ec", 'printf %s "$1" > $0; chmod +x $0', f"/{path}", text)
         yield made
 
 

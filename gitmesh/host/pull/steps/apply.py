@@ -20,7 +20,7 @@ from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.memory import secrets_on_disk_warnings
 from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.pull.guarded_specs import guarded_specs
+from gitmesh.host.pull.guarded_specs import guarded_specs, with_running_paths
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
 from gitmesh.host.pull.provider_readiness import provider_problem
@@ -31,10 +31,9 @@ from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding
-from gitmesh.host.runtimes.port_guard import guard_files, install_guard
+from gitmesh.host.runtimes.guard.install import install_guard
 from gitmesh.host.runtimes.relay_unit import install_relay
 from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
-from gitmesh.host.runtimes.units import MeshOwner
 from gitmesh.trust.documents import ApplyFailure
 
 
@@ -61,7 +60,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     held = held_assignments(rollout, bundle.declaration)
     # The older formats cannot distinguish a new service from a new node, which must start its services.
     unstarted = held.difference(node.applied_ids()) if rollout and rollout.stages else ()
-    # Before a protected service starts, and again once the services that leave have stopped.
+    # Before any service starts, and again once the services and versions that leave have stopped.
     _guard_ports(node, runtime, with_running_edge(node, bundle.declaration, may_restart=True))
     _relay_ports(node, runtime, bundle.declaration)  # early, because visitors or a new edge need the ports
     releases = None
@@ -86,12 +85,14 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     )
     for id_ in summary.stopped.intersection(paused):  # or the pause would block the commit that resumes it
         pause_assignment(node.root, id_, None, node.now)
-    network.failed += _guard_ports(node, runtime, with_running_edge(node, bundle.declaration))
+    guard = _guard_ports(node, runtime, with_running_edge(node, bundle.declaration))
+    network.failed += guard.failed
     network.failed += _relay_ports(node, runtime, bundle.declaration)
     if rollout is not None:
         restart_healthy_periods(node.state, rollout, summary, node.now)
         summary = replace(summary, held=(*summary.held, *sorted(unstarted)))
     remarks += [
+        *guard.remarks,
         *summary.remarks,
         *secrets_on_disk_warnings(node.installed.root, node.installed.root / SECRETS),
     ]
@@ -115,19 +116,18 @@ def _preserve_renamed(
     return replace(filled, untouched=filled.untouched | (renamed - filled.declared))
 
 
-def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> list[ApplyFailure]:
+def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> Notes:
     """Guard the declared ports, and those of services that still run here, as they do during a move."""
     if not runtime.starts_containers:
-        return []
-    tunnel = None if declaration.wireguard is None else declaration.address
+        return Notes()
     try:
         specs = guarded_specs(node, declaration)
         if not any_needs_ipv6(specs.values()):
             release_forwarding(node.root)
-        install_guard(node.root, guard_files(MeshOwner(declaration.mesh, declaration.name), specs, tunnel))
+        running = with_running_paths(node, replace(declaration, assignments=specs))
+        return Notes(remarks=install_guard(node.root, running))
     except (ContainerError, OSError) as error:
-        return [ApplyFailure("nftables", f"cannot close the private ports: {error}")]
-    return []
+        return Notes(failed=[ApplyFailure("nftables", f"cannot close the private ports: {error}")])
 
 
 def _relay_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> list[ApplyFailure]:

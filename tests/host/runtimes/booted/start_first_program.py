@@ -12,9 +12,8 @@ from pathlib import Path
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
+from gitmesh.host.runtimes.guard.install import install_guard
 from gitmesh.host.runtimes.podman import PodmanRuntime
-from gitmesh.host.runtimes.port_guard import guard_files, install_guard
-from gitmesh.host.runtimes.units import MeshOwner
 from tests.host.runtimes.booted import rollback_program
 
 
@@ -32,7 +31,7 @@ def main() -> None:
     given = sys.stdin.read()
     newest = codec.decode(Declaration, list(json.loads(given)["declared"].values())[-1])
     with RootDir(Path("/")) as root:
-        install_guard(root, guard_files(MeshOwner(newest.mesh, newest.name), newest.assignments, None))
+        install_guard(root, newest)
     for method in sys.argv[2:]:
         kill_after(method)
     sys.stdin = io.StringIO(given)

@@ -8,15 +8,17 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import AssignmentSpec, GuardSpec
-from gitmesh.host.runtimes import port_guard
-from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
-from gitmesh.host.runtimes.units import MeshOwner
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration, GuardSpec
+from gitmesh.core.model.wireguard import WireGuardSpec
+from gitmesh.host.runtimes.guard import port_rules
+from gitmesh.host.runtimes.guard.script import guard_script
 from tests.real import require
 
 pytestmark = pytest.mark.real
 TUNNEL = "10.213.0.1"
+MESH = Declaration("id", "hellas", "athens", TUNNEL, "/srv")
 NETWORK = f"""
 mount -t tmpfs none /run
 ip link set lo up
@@ -76,11 +78,11 @@ def connections_after(script: str) -> set[str]:
 def test_private_ports_are_closed_outside_wireguard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     routes = tmp_path / "route"
     routes.write_text("br-lan\t00000000\t026433C6\t0003\t0\t0\t0\t00000000\t0\t0\t0\n")
-    monkeypatch.setattr(port_guard, "ROUTES", routes)
-    monkeypatch.setattr(port_guard, "PODMAN", "sh -c 'echo hellas.db podman1; echo other podman2'")
-    files = port_guard.guard_files(MeshOwner("id", "hellas"), {"db@athens": AssignmentSpec("db")}, TUNNEL)
+    monkeypatch.setattr(port_rules, "ROUTES", routes)
+    podman = "sh -c 'echo hellas.db podman1; echo other podman2'"
+    script = guard_script(replace(MESH, wireguard=WireGuardSpec(51830)), podman)
     assert connections_after("") == OPEN | CLOSED
-    assert connections_after(files[GUARD_SCRIPT]) == OPEN
+    assert connections_after(script) == OPEN
 
 
 @pytest.mark.parametrize(
@@ -91,11 +93,9 @@ def test_private_ports_are_closed_outside_wireguard(tmp_path: Path, monkeypatch:
         (GuardSpec("127.0.0.0/8", 443, ("127.0.0.1/32",)), True),  # another service has the public address
     ],
 )
-def test_port_for_a_proxy_admits_its_networks(
-    guard: GuardSpec, is_open: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(port_guard, "PODMAN", "sh -c 'echo hellas.caddy podman1'")
+def test_port_for_a_proxy_admits_its_networks(guard: GuardSpec, is_open: bool) -> None:
+    podman = "sh -c 'echo hellas.caddy podman1'"
     specs = {"caddy@athens": AssignmentSpec("caddy", guards=(guard,))}
-    found = connections_after(port_guard.guard_files(MeshOwner("id", "hellas"), specs, None)[GUARD_SCRIPT])
+    found = connections_after(guard_script(replace(MESH, assignments=specs), podman))
     assert ("eth1 192.0.2.1 443" in found) == is_open
     assert "podman2 10.89.1.2 80" not in found
