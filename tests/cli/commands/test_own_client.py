@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.cli.main import cli
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import Record
@@ -61,7 +62,7 @@ def test_own_client_replaces_the_shared_one_until_it_is_unset(world, monkeypatch
         run("set miniflux sso.client-secret --secret", secret)
     assert client_on("athens") == ("1234", ["miniflux@athens.sso-own-client-secret"])
     assert client_on("delphi") == ("1234", shared)
-    assert "client-secret" not in run("check").output
+    assert not plaintext_password_warnings(open_mesh(None).mesh)
     assert "https://example.org/news/" in run("explain miniflux.sso").output
     run("plan")
     for key in ("issuer", "client-secret", "client-id"):
