@@ -24,8 +24,11 @@ _SCRIPT = """\
 set -e
 exec 9>/{rules}.lock
 flock 9
-networks=$({podman} network ls --format '{{{{.Name}}}} {{{{.NetworkInterface}}}}' 9>&-)
-echo "$networks" | awk 'index($1, "{mesh}.") == 1' >/{bridges}.new
+networks=$({podman} network ls --format '{{{{.Name}}}} {{{{.NetworkInterface}}}} {{{{.Labels}}}}' 9>&-)
+# A declared service also uses an existing network that lacks the label.
+echo "$networks" | awk -v declared=' {declared} ' '
+  NF > 1 && index(declared, " " $1 " ") || index($1, "{mesh}.") == 1 && /gitmesh[.]mesh/ {{ print $1, $2 }}
+' >/{bridges}.new
 mesh_bridges='' same_bridge=''
 while read -r _ it; do
   mesh_bridges="$mesh_bridges\\"$it\\", " same_bridge="$same_bridge\\"$it\\" . \\"$it\\", "
@@ -64,13 +67,20 @@ def needs_guard(declaration: Declaration) -> bool:
 def guard_script(declaration: Declaration, podman: str = PODMAN) -> str:
     """Raises OSError if a guarded port's host name does not resolve."""
     tunnel = None if declaration.wireguard is None else declaration.address
-    chains = port_chains(MeshOwner(declaration.mesh, declaration.name), declaration.assignments, tunnel)
+    owner = MeshOwner(declaration.mesh, declaration.name)
+    chains = port_chains(owner, declaration.assignments, tunnel)
     if declaration.isolation is not None:
         chains += IsolationRules(declaration).text()
     if has_ipv6(declaration):
         chains += dual_stack.GUARD_CHAINS
     script = _SCRIPT.format(
-        mesh=declaration.name, podman=podman, rules=RULES, bridges=BRIDGES, table=GUARD_TABLE, chains=chains
+        mesh=declaration.name,
+        declared=" ".join(map(owner.unit, declaration.assignments)),
+        podman=podman,
+        rules=RULES,
+        bridges=BRIDGES,
+        table=GUARD_TABLE,
+        chains=chains,
     )
     return script + RESTORE_SWITCHES if _has_switches(declaration) else script
 

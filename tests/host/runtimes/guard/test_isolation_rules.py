@@ -57,8 +57,9 @@ ip netns attach node $$
 nft 'table ip published { chain ports { type nat hook prerouting priority dstnat
   fib daddr type local tcp dport { 443, 31001, 31002 } dnat to 10.89.2.2:22
 }; }'
-printf '%s %s\\n' hellas.app podman1 hellas.db podman2 other podman3 \\
-  hellas.app.public.ipv6 podman4 hellas.db.public.ipv6 podman5 >/run/networks
+printf '%s %s\\n' hellas.app podman1 hellas.org_default podman3 >/run/networks
+printf '%s %s gitmesh.mesh=id\\n' hellas.db podman2 \\
+  hellas.app.public.ipv6 podman4 hellas.db.public.ipv6 podman5 >>/run/networks
 """
 SERVERS = ("node", "sidecar", "db", "db6", "foreign", "sparta", "sparta6", "lan", "lan6")
 ATHENS, SPARTA, LAN = "192.0.2.1", "192.0.2.2", "192.0.2.3"

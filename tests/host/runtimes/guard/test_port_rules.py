@@ -79,7 +79,7 @@ def test_private_ports_are_closed_outside_wireguard(tmp_path: Path, monkeypatch:
     routes = tmp_path / "route"
     routes.write_text("br-lan\t00000000\t026433C6\t0003\t0\t0\t0\t00000000\t0\t0\t0\n")
     monkeypatch.setattr(port_rules, "ROUTES", routes)
-    podman = "sh -c 'echo hellas.db podman1; echo other podman2'"
+    podman = "sh -c 'echo hellas.db podman1 gitmesh.mesh=id; echo other podman2'"
     script = guard_script(replace(MESH, wireguard=WireGuardSpec(51830)), podman)
     assert connections_after("") == OPEN | CLOSED
     assert connections_after(script) == OPEN
