@@ -101,8 +101,8 @@ def plan_node(
     `before` and `after` are the secret versions that the old and new commits request.
     """
     old, new = old or _NO_NODE, new or _NO_NODE
-    if old is not _NO_NODE and old.isolation is None and new.isolation is Isolation.REPORT:
-        new = without_paths(new)  # a format upgrade only declares paths that are already open
+    if {old.isolation, new.isolation} == {None, Isolation.REPORT} and _NO_NODE not in (old, new):
+        old, new = without_paths(old), without_paths(new)  # a change of format opens and closes nothing
     # The versions cover the whole mesh: reading all of them for each node would be quadratic.
     ids = old.secrets.keys() | new.secrets.keys()
     before = {id_: before[id_] for id_ in ids if before and id_ in before}
