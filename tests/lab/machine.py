@@ -239,6 +239,10 @@ class Machine:
         """Return the prefix that runs a command on the machine, valid until the next boot."""
         return ["nsenter", f"--target={self._init()}", *_INSIDE, "--"]
 
+    def network_of(self, pid: str) -> Path:
+        """Return the host path of the network namespace of one of the machine's processes."""
+        return Path(f"/proc/{self._init()}/root/proc/{pid}/ns/net")
+
     def reaches(self, host: str, port: int) -> bool:
         """Return whether a TCP connection succeeds within two seconds."""
         return self.run("busybox", "nc", "-w", "2", host, str(port), check=False).status == 0

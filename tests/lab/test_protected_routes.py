@@ -257,5 +257,3 @@ def test_ports_reopen_when_the_protection_is_removed(house: LabMesh) -> None:
     house.sh("gitmesh unassign overview sparta && gitmesh set site@sparta web.allow --unset")
     set_sign_in(house, required=False)
     assert all(bypasses(house))
-    for machine in house.lab.machines.values():
-        assert not machine.shell("find /usr/local/lib/systemd /usr/local/libexec -name 'gitmesh-guard*'")

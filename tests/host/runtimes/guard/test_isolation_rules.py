@@ -273,6 +273,15 @@ def test_removed_path_closes_its_open_connection(node: FilteringNode) -> None:
     assert not node.blocked()
 
 
+def test_table_of_an_earlier_release_is_replaced(node: FilteringNode) -> None:
+    node.shell("""nft 'table inet gitmesh_guard {
+      chain published { type filter hook prerouting priority dstnat - 10; reject with tcp reset; }
+      chain direct { type filter hook forward priority filter - 10; reject; }
+    }'""")
+    node.load()
+    assert node.open_paths() == ALL - CLOSED
+
+
 def test_guarded_port_is_closed_in_report_mode(node: FilteringNode) -> None:
     node.load(Isolation.REPORT, guards=(GuardSpec(SPARTA, 31001),))
     assert ALL - node.open_paths() == {("db", SPARTA, 31001)}
