@@ -138,6 +138,9 @@ def digest_inputs(resolution: Resolution) -> Inputs:
     exported = {name: sha256(encode(each)) for name, each in mesh.nodes.items()}
     own = {name: sha256() for name in mesh.nodes}
     links = {name: set(map(node_of, resolution.holders.values())) for name in mesh.nodes}
+    for name, node in mesh.nodes.items():
+        if node.successor and node.successor in mesh.nodes:  # it forwards ports to services there
+            links[name].add(node.successor)
     words = {each.as_.encode(): node_of(id_) for id_, each in record.assignments.items()}
     words |= {name.encode(): name for name in mesh.nodes}
 

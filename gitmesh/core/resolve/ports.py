@@ -116,19 +116,16 @@ def _allocate_on_node(
 def with_former_ports(
     stored: Record, record: Record, wanted: Iterable[PortRequest], moves: Mapping[str, str]
 ) -> Record:
-    """Return `record` with the numbers that moved ports have lost. `moves` maps old IDs to new ones."""
+    """Return `record` with the old numbers of moved public ports. `moves` maps old IDs to new ones."""
     entries = dict(record.assignments)
     for id_, entry in record.assignments.items():
         if former := stored.of(id_).former_ports:
             entries[id_] = replace(entry, former_ports=former)
-    lost: dict[str, dict[str, int]] = {}
-    for each in wanted:
-        id_, name = each.key
-        if each.previous is not None and each.previous != record.of(id_).ports.get(name):
-            lost.setdefault(id_, {})[name] = each.previous
+    public = {each.key for each in wanted if each.previous is not None}
     for old, new in moves.items():
-        if new in lost and new in entries:
-            entries[new] = replace(entries[new], former_ports={node_of(old): lost[new]})
+        left = {name: port for name, port in stored.of(old).ports.items() if (new, name) in public}
+        if left and new in entries and node_of(old) != node_of(new):
+            entries[new] = replace(entries[new], former_ports={node_of(old): left})
     return replace(record, assignments=entries)
 
 

@@ -141,3 +141,30 @@ def test_plan_says_whether_the_proxy_must_move_too(proxy: str, kind: str) -> Non
     ).public
     assert change.kind == kind
     assert change.new in describe_public_change(change)
+
+
+def ssh_move(state: str = "active", upstream: str = "http") -> list[Resolution]:
+    """Return the resolutions before and after athens hands over a service with two public ports."""
+    module = PUBLIC_APP["modules/app/module.yaml"].replace("[http]", "[http, ssh]")
+    module = module.replace("requires:\n", "requires:\n  ssh: {host: port, listens: 22, reach: public}\n")
+    files = enrolled() | {"modules/app/module.yaml": module.replace("${http:", f"${{{upstream}:")}
+    options = {"allow": ["192.0.2.0/24"]} if upstream == "ssh" else {}
+    before = resolved(options, files)
+    files["nodes/athens.yaml"] += f"successor: sparta\nstate: {state}\n"
+    files["assignments/athens/app.yaml"] = ""
+    files["assignments/sparta/app.yaml"] = assignment(options, **{"as": "app_athens"})
+    after = resolved(options, files, before.record)
+    assert not after.refusals
+    return [before, resolved(options, files, decode(Record, encode(after.record)))]
+
+
+def test_removed_node_forwards_ssh_until_it_retires() -> None:
+    before, after = ssh_move()
+    old, new = before.record.of("app@athens").ports["ssh"], after.record.of("app@sparta").ports["ssh"]
+    (relay,) = build_declarations(after)["athens"].relays
+    assert (relay.port, relay.target, relay.target_port) == (old, "127.0.0.12", new)
+    assert not build_declarations(ssh_move("retired")[1])["athens"].relays
+
+
+def test_guarded_ssh_port_is_not_forwarded() -> None:
+    assert not build_declarations(ssh_move(upstream="ssh")[1])["athens"].relays

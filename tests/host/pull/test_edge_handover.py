@@ -23,9 +23,9 @@ from gitmesh.host.pull.next_glance import watched_files
 from gitmesh.host.pull.steps.apply import _relay_ports
 from gitmesh.host.runtimes.guard.script import guard_script
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
-from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE, install_relay, relay_command
+from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE, install_relay, installed_relays, relay_command
 from gitmesh.host.runtimes.units import ETC_UNITS
-from tests.core.resolve.test_edge_move import NEW, OLD, edge_move
+from tests.core.resolve.test_edge_move import NEW, OLD, edge_move, ssh_move
 from tests.core.resolve.test_routes import assignment
 
 
@@ -112,3 +112,11 @@ def test_glance_notices_a_relay_that_has_stopped(node: Any) -> None:
     running = watched_files(node)
     directory.rmdir()
     assert watched_files(node) != running
+
+
+def test_ssh_port_is_forwarded_only_once_its_service_has_left(node: Any) -> None:
+    node.applied_declaration.return_value, after = (build_declarations(each)["athens"] for each in ssh_move())
+    for applied, count in (({"app@athens": Mock()}, 0), ({}, 1)):
+        node.state.applied.return_value.assignments = applied
+        assert not _relay_ports(node, Mock(), after)
+        assert len(installed_relays(node.root)) == count

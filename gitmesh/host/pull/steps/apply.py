@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.handover import FINAL
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.summary import ApplySummary
@@ -32,7 +32,7 @@ from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding
 from gitmesh.host.runtimes.guard.install import install_guard
-from gitmesh.host.runtimes.relay_unit import install_relay
+from gitmesh.host.runtimes.relay_unit import install_relay, installed_relays
 from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner
 from gitmesh.trust.documents import ApplyFailure
 
@@ -131,24 +131,30 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
 
 
 def _relay_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> list[ApplyFailure]:
-    """Forward the edge's ports, unless the edge is still here and may have to resume."""
+    """Forward the ports of moved services, except those that are still here and may have to resume."""
     if not runtime.starts_containers:
         return []
     relays = declaration.relays
+    needed = [each for each in declaration.assignments.values() if "route" not in each.provides]
     for id_, applied in node.state.applied().assignments.items() if relays else ():
         is_leaving = applied.containers and id_ not in declaration.assignments
         earlier = node.applied_declaration(id_) if is_leaving else None
-        if earlier and id_ in earlier.assignments and "route" in earlier.assignments[id_].provides:
-            relays = ()
-    for journal in load_journals(node.root).values():
-        arriving = declaration.assignments.get(journal.transfer.assignment)
-        if arriving and "route" in arriving.provides and journal.progress.phase not in FINAL:
-            return []  # keep forwarding until a returning edge can start
+        if earlier and id_ in earlier.assignments:
+            needed.append(earlier.assignments[id_])
+    taken = {port for each in needed for port in _published_ports(each)}
     try:
-        install_relay(node.root, relays)
+        for journal in load_journals(node.root).values():
+            arriving = declaration.assignments.get(journal.transfer.assignment)
+            if arriving and "route" in arriving.provides and journal.progress.phase not in FINAL:
+                relays = installed_relays(node.root)  # keep forwarding until a returning edge can start
+        install_relay(node.root, [each for each in relays if each.port not in taken])
     except (ContainerError, OSError) as error:
-        return [ApplyFailure("relay", f"cannot forward the edge's ports: {error}")]
+        return [ApplyFailure("relay", f"cannot forward the moved ports: {error}")]
     return []
+
+
+def _published_ports(spec: AssignmentSpec) -> set[int]:
+    return {each.port for container in spec.containers.values() for each in container.publish}
 
 
 def _apply_wireguard(node: LocalNode, declaration: Declaration) -> Notes:
