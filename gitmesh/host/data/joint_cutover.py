@@ -78,6 +78,16 @@ def await_group(root: RootDir, node: str, journal: TransferJournal, phase: Phase
         raise GroupNotReadyError(f"waiting for the copy of {', '.join(lagging)}", is_urgent=is_commit)
 
 
+def withhold_stop(root: RootDir, journal: TransferJournal) -> None:
+    """Keep the group from stopping, because this member cannot follow until it calls `await_group` again."""
+    root.remove(_due_path(journal, Phase.STOPPED))
+
+
+def is_switching(root: RootDir, journal: TransferJournal) -> bool:
+    """Return whether another member is stopped and has no outcome yet."""
+    return any(has_reached(each.progress, Phase.STOPPED) for each in _open_members(root, journal))
+
+
 def is_starting(root: RootDir, healthy: Collection[str], now: int) -> bool:
     """Return whether a service has just arrived on the node with its group, and is not `healthy` yet."""
     for journal in load_journals(root).values():

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir
+from gitmesh.host.data.joint_cutover import is_switching
 from gitmesh.host.data.journal import VOLATILE, TransferJournal, load_journals
 
 _PATIENCE_SECONDS, _POLL_SECONDS = 15, 0.1
@@ -23,10 +24,17 @@ def await_turn(root: RootDir, journal: TransferJournal) -> None:
         others = (each for id_, each in load_journals(root).items() if id_ in journal.transfer.group)
         return [each for each in others if each.writers and each.progress.phase is Phase.READY]
 
+    def has_arrived(member: TransferJournal) -> bool:
+        return root.exists(_arrival_path(member))
+
+    def is_ahead(member: TransferJournal) -> bool:
+        # An absent worker may be waiting for the caller's lock, to publish a report.
+        return has_arrived(member) and _rank(member, routes) < _rank(journal, routes)
+
     root.write(_arrival_path(journal), b"")
     routes = {key for each in load_journals(root).values() for key in each.routes}
-    _wait_until(lambda: all(root.exists(_arrival_path(each)) for each in running()))
-    _wait_until(lambda: all(_rank(each, routes) >= _rank(journal, routes) for each in running()))
+    _wait_until(lambda: is_switching(root, journal) or all(map(has_arrived, running())))
+    _wait_until(lambda: not any(map(is_ahead, running())))
 
 
 def _rank(member: TransferJournal, routes: set[str]) -> int:

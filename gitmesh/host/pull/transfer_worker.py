@@ -180,9 +180,11 @@ class _TransferWorker:
                 self._executor.record(error="")
                 delay = self._quick_poll() if why.is_urgent else _POLL_SECONDS
             except (BusyError, NotYetError) as why:
+                joint_cutover.withhold_stop(self._root, self._executor.journal)
                 self._note(str(why))
                 delay = _POLL_SECONDS
             except Exception as error:  # whatever went wrong, the application must not stay stopped
+                joint_cutover.withhold_stop(self._root, self._executor.journal)
                 delay = self._fail(error)
             self._publish()
             return delay
@@ -262,6 +264,8 @@ class _TransferWorker:
                 stop_order.await_turn(self._root, executor.journal)
             executor.enter(step, remote, self._clock())
         self._back_off = 0
+        if phase is Phase.STOPPED:
+            self._quick_polls = 0  # waiting for the group's slowest copy may have used them up
         self._log(f"{executor.transfer.assignment}: transfer {self._id} is {phase}")
         if copies and phase is Phase.READY:
             self._read_peers()
@@ -353,6 +357,8 @@ class _TransferWorker:
         is_down = has_reached(self._own, Phase.STOPPED) or (
             self._own.phase is Phase.READY and is_fenced(self._root.path, executor.transfer.as_)
         )
+        if self._own.phase is Phase.READY and joint_cutover.is_switching(self._root, executor.journal):
+            is_down = True  # the stopped members would wait for this one indefinitely
         places = (HOME, *(each.target.location for each in executor.incoming))
         is_full = any(full_disks(self._root.path, places))
         is_refused = self._is_downloading and (is_full or isinstance(error, NoSpaceError))
