@@ -37,6 +37,8 @@ _RETRY_AFTER_SECONDS = 600
 """How long a provider may reject a value before the vault tries another."""
 _MAX_VALUES_TRIED = 3
 """The total number of values to try. A provider that rejects these is assumed to reject any."""
+_JOINT_RESTART_SECONDS = 180
+"""How long a module's own secret waits for a login, whose provider may be offline."""
 
 
 class RotationDriver(Struct, frozen=True):
@@ -106,6 +108,19 @@ class RotationDriver(Struct, frozen=True):
         ):
             return "its value reached the maximum age"
         return ""
+
+    def can_wait(self, secret: str) -> bool:
+        """Return whether a requested rotation would restart its reader immediately, and is not forced."""
+        return secret in self.requested and not self.is_forced(secret) and not self.parties(secret).appliers
+
+    def is_about_to_move(self, secret: str, state: RotationState | None) -> bool:
+        """Return whether a provider has just been asked for a requested login, which restarts its reader."""
+        if secret not in self.requested or state is None or state.phase is not Phase.ENSURE:
+            return False
+        before = self.states.get(secret)
+        if before is None or before.phase is not Phase.ENSURE:
+            return True
+        return 0 <= self.now - (before.since or 0) < _JOINT_RESTART_SECONDS
 
     def _fresh_start_count(self, secret: str) -> int:
         """Return how often `fresh` was requested for a data-bound secret or a login's resource, else 0.

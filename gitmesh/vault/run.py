@@ -355,7 +355,7 @@ class _VaultRun(Struct, frozen=True):
         # The vault replaces a value that a provider rejected after a delay.
         is_rejected = any(any((each.waits_on or {}).values()) for each in secrets.values())
         is_same = replace(state, confirms=first.confirms, backup=first.backup) == first
-        if is_same and not (self.result.did or is_rejected or sealed.remarks):
+        if is_same and not (self.result.did or is_rejected or contents.postponed or sealed.remarks):
             self.result.idle_with = incoming.seen
 
     def _load_settled(self, inputs: Mapping[str, str]) -> dict[str, SettledNode]:

@@ -50,6 +50,7 @@ class StoreContents(Struct):
     - `raised`: secrets renumbered past the versions seen, because operators declared the store authoritative.
     - `doubted`: secrets given exactly the version seen, so that a node with a different value reports it.
     - `remarked`: the nodes whose secrets caused a remark.
+    - `postponed`: secrets whose rotation waits for a limited time.
     """
 
     current: dict[str, StoredValue] = field(default_factory=dict)
@@ -60,6 +61,7 @@ class StoreContents(Struct):
     raised: set[str] = field(default_factory=set)
     doubted: set[str] = field(default_factory=set)
     remarked: set[str] = field(default_factory=set)
+    postponed: set[str] = field(default_factory=set)
     actions: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
@@ -151,6 +153,8 @@ class StoreUpdate:
         for number, (node, node_secrets) in enumerate(sorted(by_node.items()), 1):
             progress(f"vault: updating the secrets of node {number} of {len(by_node)}")
             entries, remarks = self._read_entries(node), len(self.contents.remarks)
+            # Logins come first, because `_postpone` needs their new phases.
+            node_secrets.sort(key=lambda each: self._approved_secrets.secrets[each].applier is None)
             for secret in node_secrets:
                 self._load_rotation_state(secret, entries)
                 if not self._recover_from_nodes(secret, entries):
@@ -410,7 +414,7 @@ class StoreUpdate:
             why = self._rotation_driver.restart_reason(secret) or self._rotation_driver.rotation_reason(
                 secret, last
             )
-            if not why or not self.versions.is_store_current(secret):
+            if not why or not self.versions.is_store_current(secret) or self._postpone(secret, entries):
                 return
         elif seen > self.versions.highest_retired(secret) and (
             approved.rotation == "never" or not self.versions.may_raise(secret)
@@ -432,6 +436,18 @@ class StoreUpdate:
             return
         self._add_value(secret, approved, entries, value=value)
         self.contents.actions.append(f"the vault generated {secret}" + (f" again: {why}" if why else ""))
+
+    def _postpone(self, secret: str, entries: Entries) -> bool:
+        """Record and return whether a rotation waits for a login of its node, so services restart once."""
+        driver = self._rotation_driver
+        if not driver.can_wait(secret):
+            return False
+        for login in sorted(entries):
+            if driver.is_about_to_move(login, self.contents.rotations.get(login)):
+                self.contents.postponed.add(secret)
+                self.contents.waits[secret] = f"its rotation follows the new login of {login}"
+                return True
+        return False
 
     def _accept_handed(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
         """Add the value of the approved handed file if it is new, or record why it was rejected."""
