@@ -128,6 +128,8 @@ def site(request, tmp_path, monkeypatch):
         backup(world, "enable", storage.url, "--wait=0")
         settle(world)
         yield world, first, second
+    for home in world.folder.glob(f"nodes/*/{VOLATILE}/*/rsync"):
+        rsync.stop_daemon(home)
 
 
 def test_point_from_before_the_bucket_leaves_it_alone(tmp_path):

@@ -35,7 +35,7 @@ def logged(kind: str) -> Iterator[dict[str, Any]]:
     visit: dict[str, Any] = {"kind": kind, "began": time.time()}
     try:
         yield visit
-    except Exception as error:
+    except Exception as error:  # every kind of failure is a result, which the thread pool would discard
         visit["error"] = repr(error)
     visit["seconds"] = time.time() - visit["began"]
     with Path(LOG).open("a") as log:
