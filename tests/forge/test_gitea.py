@@ -10,6 +10,8 @@ from unittest.mock import patch
 
 import pytest
 
+from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.controller_access import rehearsal_step
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.publish import publish_edit
 from gitmesh.forge.base import DeployKey, Forge
@@ -203,3 +205,21 @@ def test_forgejo_requests_match_its_description(gitea: GiteaServer, tmp_path: Pa
         for text in ("first", "second"):
             origin.upsert_comment(request.number, "marker", text)
     assert list(violations("forgejo", (each.args[1:] for each in send.call_args_list))) == []
+
+
+@pytest.mark.system
+def test_new_controller_tests_the_deploy_branch_without_changing_it(
+    gitea: GiteaServer, tmp_path: Path
+) -> None:
+    origin, _ = create_repositories(gitea, "acme/rehearsal")
+    clone = protected_clone(origin, tmp_path / "clone")
+    apply(plan_keys(origin, [DeployKey("controller", generate_key(tmp_path / "key"), True)]))
+    step = rehearsal_step(Route("unused"), [origin.read()["ssh_url"]], None, "deploy")
+    command = ["sh", "-ec", step.script.replace("gitmesh check", "")]  # the repository has no mesh
+    env = {**os.environ, "GIT_SSH_COMMAND": gitea.ssh_command(tmp_path / "key")}
+    before = git(clone, "ls-remote", "--heads", "origin")
+    for is_allowed in (True, False):
+        rule = {"enable_push": True, "enable_push_whitelist": True, "push_whitelist_deploy_keys": is_allowed}
+        origin.call("PATCH", "/branch_protections/deploy", rule)
+        assert subprocess.run(command, env=env, check=False).returncode == (0 if is_allowed else 1)
+        assert git(clone, "ls-remote", "--heads", "origin") == before

@@ -19,6 +19,13 @@ from gitmesh.repo.yaml.edit import put
 
 _CONFIG = f"/{SSH_FILES[KeyRole.CONTROLLER]}"
 _PROBE_REF = "refs/gitmesh/probe"
+_PROBE_BRANCH = """\
+next=$(git -c user.name=gitmesh -c user.email= commit-tree -m Probe -p {tip} {tip}^{{tree}})
+reply=$(git push --atomic origin "$next":{ref} HEAD:{probe} HEAD:{probe}/clash 2>&1) || true
+case $reply in *'[remote rejected]'*declined*)
+  echo "$reply"; echo "allow this node's controller key to push to" {ref}; exit 1
+esac"""
+"""Hosts apply their branch rules first. Then the two clashing refs fail the whole push, so nothing changes."""
 
 
 def generate_forge_keys(checkout: Checkout, node: str, route: Route | str) -> Changes:
@@ -39,8 +46,13 @@ def generate_forge_keys(checkout: Checkout, node: str, route: Route | str) -> Ch
         return {path: put(checkout.files[path], ["keys", "forge"], keys)}
 
 
-def rehearsal_step(route: Route, origins: Sequence[str], mailbox: str | None) -> ShellStep:
-    """Return the step that does a deploy's work without publishing it. One of `origins` must be reachable."""
+def rehearsal_step(
+    route: Route, origins: Sequence[str], mailbox: str | None, branch: str | None
+) -> ShellStep:
+    """Return the step that does a deploy's work without publishing it.
+
+    One of `origins` must be reachable. `branch` is the deploy branch, unless that origin lacks it yet.
+    """
     mailbox_key = f"/{GIT_KEYS[KeyRole.CONTROLLER_MAILBOX]}"
     lines = [
         'cd "$(mktemp -d)"; trap \'rm -rf "$PWD"\' EXIT',
@@ -50,6 +62,9 @@ def rehearsal_step(route: Route, origins: Sequence[str], mailbox: str | None) ->
         f"git push -qf origin HEAD:{_PROBE_REF}",
         f"git push -q origin :{_PROBE_REF} || true",
     ]
+    if branch:
+        tip, ref = shlex.quote(f"origin/{branch}"), shlex.quote(f"refs/heads/{branch}")
+        lines.append(_PROBE_BRANCH.format(tip=tip, ref=ref, probe=_PROBE_REF))
     if mailbox:
         lines.append(f"test ! -e {mailbox_key} || export GIT_SSH_COMMAND='ssh -F {_CONFIG} -i {mailbox_key}'")
         lines.append(f"git ls-remote -- {shlex.quote(mailbox)} HEAD")

@@ -84,7 +84,8 @@ class RoleMove(Struct, frozen=True):
             for line in update_node_keys(checkout.folder, removal.new):
                 warn(line)
             mailbox = None if after.mesh.mailbox == after.mesh.origin else after.mesh.mailbox
-            run_steps([rehearsal_step(route, origins, mailbox)], self.on_step)
+            branch = None if GIT in removal.roles else mesh.branch
+            run_steps([rehearsal_step(route, origins, mailbox, branch)], self.on_step)
         if removal.roles != [GIT]:
             self._write_root()
 
