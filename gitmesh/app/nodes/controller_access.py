@@ -25,7 +25,7 @@ reply=$(git push --atomic origin "$next":{ref} HEAD:{probe} HEAD:{probe}/clash 2
 case $reply in *'[remote rejected]'*declined*)
   echo "$reply"; echo "allow this node's controller key to push to" {ref}; exit 1
 esac"""
-"""Hosts apply their branch rules first. Then the two clashing refs fail the whole push, so nothing changes."""
+"""Hosts apply branch rules first. Then the two clashing refs fail the whole push, so nothing changes."""
 
 
 def generate_forge_keys(checkout: Checkout, node: str, route: Route | str) -> Changes:

@@ -137,7 +137,7 @@ class AssignmentRecord(Struct, frozen=True):
     forwarded_by: tuple[str, ...] | None = None
     """The edge's former nodes that forward to it. Empty keeps their port, whose removal would restart it."""
     former_ports: Mapping[str, Mapping[str, int]] | None = None
-    """By the node that the assignment last left, the public ports that it had there."""
+    """By the node that the assignment last left, the ports that it had there."""
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""

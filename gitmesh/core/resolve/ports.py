@@ -22,7 +22,7 @@ class PortRequest(Struct, frozen=True):
     assignment: Assignment
     requirement: Requirement
     previous: int | None = None
-    """The number that a moving public port had on this node before, or else on the node that it leaves."""
+    """The number that a moving port had on this node before, or else, if public, on the node that it leaves."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -60,7 +60,7 @@ def allocate_ports(
     """Return the ports by (assignment, requirement), and any refusals.
 
     `wanted` must be sorted by assignment ID, then in module order. Recorded ports come first, then newly
-    fixed ones, then moved public ones, then the lowest free ports of the node's range. An assignment
+    fixed ones, then moved ones, then the lowest free ports of the node's range. An assignment
     therefore keeps its ports, even if the range changes. If two newly fixed ports clash, the one
     already in `earlier` wins.
     """
@@ -113,17 +113,17 @@ def _allocate_on_node(
             given[each.key] = port
 
 
-def with_former_ports(
-    stored: Record, record: Record, wanted: Iterable[PortRequest], moves: Mapping[str, str]
-) -> Record:
-    """Return `record` with the old numbers of moved public ports. `moves` maps old IDs to new ones."""
+def with_former_ports(stored: Record, record: Record, moves: Mapping[str, str]) -> Record:
+    """Return `record` with the old ports of moved assignments. `moves` maps old IDs to new ones.
+
+    After a cancelled move, the containers still listen on those ports.
+    """
     entries = dict(record.assignments)
     for id_, entry in record.assignments.items():
         if former := stored.of(id_).former_ports:
             entries[id_] = replace(entry, former_ports=former)
-    public = {each.key for each in wanted if each.previous is not None}
     for old, new in moves.items():
-        left = {name: port for name, port in stored.of(old).ports.items() if (new, name) in public}
+        left = stored.of(old).ports
         if left and new in entries and node_of(old) != node_of(new):
             entries[new] = replace(entries[new], former_ports={node_of(old): left})
     return replace(record, assignments=entries)

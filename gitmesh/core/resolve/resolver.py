@@ -151,7 +151,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
     versioned = with_release_images(mesh, renamed_record, versioned)
-    versioned = with_former_ports(on_todays_nodes, versioned, wanted_ports, names)
+    versioned = with_former_ports(on_todays_nodes, versioned, names if moved else {})
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)
     versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
 
@@ -265,9 +265,11 @@ def _port_requests(demand: Demand, moved: Mapping[str, AssignmentRecord]) -> lis
         for requirement in requirements:
             if requirement.kind is ProviderKind.HOST and requirement.contract == "port":
                 previous = None
-                if each.id in moved and requirement.asks.get("reach") == "public":
+                if each.id in moved:
                     former = (moved[each.id].former_ports or {}).get(each.node, {})
-                    previous = former.get(requirement.name) or moved[each.id].ports.get(requirement.name)
+                    previous = former.get(requirement.name)
+                    if previous is None and requirement.asks.get("reach") == "public":
+                        previous = moved[each.id].ports.get(requirement.name)
                 requests.append(PortRequest(each, requirement, previous))
     return requests
 

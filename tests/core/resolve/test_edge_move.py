@@ -168,3 +168,16 @@ def test_removed_node_forwards_ssh_until_it_retires() -> None:
 
 def test_guarded_ssh_port_is_not_forwarded() -> None:
     assert not build_declarations(ssh_move(upstream="ssh")[1])["athens"].relays
+
+
+def test_cancelled_move_keeps_a_private_port() -> None:
+    record = resolved({}, enrolled()).record
+    running = replace(record.of("app@athens"), ports={"http": 31007})
+    record = replace(record, assignments={**record.assignments, "app@athens": running})
+    away = {
+        "assignments/athens/app.yaml": "",
+        "assignments/sparta/app.yaml": assignment({}, **{"as": "app_athens"}),
+    }
+    for files in (away, away, {}):
+        record = decode(Record, encode(resolved({}, enrolled() | files, record).record))
+    assert record.of("app@athens").ports == running.ports
