@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
 from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER
+from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.man_page import install_manual
 from gitmesh.host.node.programs import run, systemctl
@@ -130,9 +131,20 @@ class InstalledUnits:
         due = job_results.is_overdue(self._root, job, schedule, time.time()) or job_results.was_skipped(
             self._root, job
         )
+        due = due or self._is_first_run_late(job, timer, schedule)
         if due and self._is_active(timer) and not self.is_activating(job):
             run("systemctl", "start", "--no-block", job)
             self.clear_cache()
+
+    def _is_first_run_late(self, job: str, timer: str, schedule: str) -> bool:
+        """Return whether a frequent job missed its first run. Each reload restarts the wait for that run."""
+        if not job_results.is_frequent(schedule) or not self._is_active(timer):
+            return False
+        if any(manual_changes.manual_additions(self._root, timer, self.known[timer])):
+            return False  # the operator may have set another schedule
+        starts = systemctl("show", "--value", "--property=InactiveExitTimestampMonotonic", timer, job)
+        timer_start, job_start = (int(microseconds) / 1e6 for microseconds in starts.split())
+        return not job_start and time.monotonic() - timer_start > seconds(schedule.removeprefix("every "))
 
     def keep_trying(self, unit: str) -> None:
         """Start an inactive or failed service without waiting for it."""

@@ -270,6 +270,20 @@ def test_hung_job_is_killed_and_reported_until_it_succeeds(machine: Machine, whe
     assert not machine.settle()["jobs"]
 
 
+def test_reloads_do_not_postpone_a_first_run(machine: Machine) -> None:
+    tick = JobSpec("every 30s", "in", "web", box(machine.bench.image, command=("echo", "ticked")))
+    machine.until("works", declared(machine, {"tick": tick}))
+
+    def has_run_after_a_reload() -> bool:
+        sh(machine, "systemctl daemon-reload")
+        return "ticked" in sh(machine, "journalctl --sync; journalctl -b -o cat -t hellas.web.tick.job")
+
+    for _ in range(6):
+        sh(machine, "sleep 5; systemctl daemon-reload")
+    machine.settle()
+    until(has_run_after_a_reload)
+
+
 def test_interrupted_or_overdue_job_catches_up(machine: Machine) -> None:
     job = "hellas.web.backup.job"
     slow = box(machine.bench.image, command=("sh", "-c", "echo begun; sleep 4"))
