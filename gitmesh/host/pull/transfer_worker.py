@@ -79,7 +79,7 @@ _MAX_QUICK_POLLS = 120
 _PROGRESS_SECONDS, _MAX_PROGRESS_SECONDS = 15, 120
 """Each progress report is a push, so a long step reports less often."""
 _MAX_BACK_OFF_SECONDS = 1800
-_FOLLOW_UP_PULLS = 10
+_FOLLOW_UP_PULLS, _FOLLOW_UP_SECONDS = 12, 2.5
 """The pulls after a provider has moved, in which the vault and the nodes exchange new logins."""
 
 
@@ -118,8 +118,10 @@ def run_worker(installed: Installation, id_: str, log: Callable[[str], None]) ->
         journal = load_journals(root).get(id_)
     if journal and journal.is_finished:
         for _ in range(_FOLLOW_UP_PULLS if journal.transfer.holds else 2):
+            next_start = time.monotonic() + _FOLLOW_UP_SECONDS
+            run("systemctl", "reset-failed", SERVICE)  # a group's workers could exceed the start rate limit
             run("systemctl", "start", SERVICE)
-            time.sleep(2)  # systemd refuses a sixth start within ten seconds
+            time.sleep(max(0, next_start - time.monotonic()))
         # The next move or purge needs a deploy that records this outcome. Other nodes have no such unit.
         run("systemctl", "start", "--all", "--no-block", CONTROLLER_UNITS)
 

@@ -8,9 +8,9 @@ client=/run/secrets/sso
 applied=/etc/gitea/sso-applied
 discovery=http://127.0.0.1:3000/assets/sso.json
 
-# The admin commands cannot read the tables of an earlier version.
-gitea migrate > /dev/null
-row=$(gitea admin auth list | sed -nE '/^[0-9]+[[:space:]]+sso(-disconnected)?[[:space:]]+OAuth2[[:space:]]/p')
+# The admin commands may fail on the tables of an earlier version. Migrating at every start would delay it by seconds.
+sources=$(gitea admin auth list 2> /dev/null) || { gitea migrate > /dev/null; sources=$(gitea admin auth list); }
+row=$(sed -nE '/^[0-9]+[[:space:]]+sso(-disconnected)?[[:space:]]+OAuth2[[:space:]]/p' <<< "$sources")
 read -r id name _ enabled <<< "$row"
 
 if [ -d $client ]; then
@@ -31,13 +31,15 @@ else
     exec rm $applied
 fi
 
+# The time limit below must not interrupt a migration.
+gitea migrate > /dev/null
 # Gitea saves a source only if it can download the discovery document.
 gitea web &
 # Gitea can hang if it receives SIGTERM while starting, which takes minutes on a slow machine.
 trap 'kill -KILL $!; wait' EXIT
 until curl --silent --output /dev/null --max-time 10 $discovery; do
     if ! kill -0 $! || ((SECONDS > 900)); then exit 1; fi
-    sleep 1
+    if ((SECONDS < 30)); then sleep 0.2; else sleep 1; fi
 done
 trap 'kill $!; wait' EXIT
 
