@@ -39,6 +39,7 @@ from gitmesh.app.start import check_formats
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.backup import Point
 from gitmesh.core.model.behind_proxy import proxy_port
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import newest_root
@@ -79,7 +80,7 @@ class RecoverOptions(Struct, frozen=True, kw_only=True):
 class RecoveryPlan(Struct, kw_only=True):
     """What a recovery does, and the stages that are `done`. It is saved in the clone until the end.
 
-    `node` is the vault's node, and `epoch` that of its lost keys. `taken` is the time of the mesh's backup.
+    `node` is the vault's node, and `epoch` that of its lost keys. `taken` is the backup's time, or 0.
     """
 
     url: str
@@ -162,9 +163,8 @@ def prepare_recovery(
     survey = survey_first_node(options.host, "")
     obstacles = [*machine_obstacles(survey), *machine_conflicts(survey)]
     is_intact = survey.is_node() and bool(options.lost)
-    if is_intact and survey.release() != __version__:
-        fix = f"in an old clone: gitmesh node add {survey.one('node')} --on {options.host}"
-        obstacles.append(Obstacle(f"the node does not run gitmesh {__version__}", fix))
+    if is_intact:
+        obstacles += _release_obstacles(survey)
     if not is_intact and any(map(survey.one, ("root", "keys", "data", "undone"))):
         fix = (
             "use a fresh machine, or the vault's node with --lost; to continue a recovery, pass its --folder"
@@ -180,10 +180,7 @@ def prepare_recovery(
         try:
             taken = reader.fetch_mesh(clone.with_name(BUNDLE), options.root_sha256, root_keys).issued
             checkout = _clone_backup(clone, options.lost, is_intact=is_intact)
-            if not set(map(raw_key, root_keys)) <= set(
-                map(raw_key, newest_root(checkout.files).root.roles.root.keys)
-            ):
-                raise UsageError("--key is not a current root key of the mesh")
+            _check_root_keys(root_keys, checkout)
             if is_intact:
                 _check_runs_vault(survey, checkout)
             else:
@@ -197,6 +194,45 @@ def prepare_recovery(
         confirm(folder, plan)
         plan.save(clone)
         return clone.rename(folder).resolve(), plan
+
+
+def prepare_takeover(
+    options: RecoverOptions, confirm: Callable[[Path, RecoveryPlan], None]
+) -> tuple[Path, RecoveryPlan]:
+    """Plan in an existing clone how the vault's node replaces a lost controller. This reads no backup."""
+    clone = OperatorClone(Path(options.url))
+    if clone.branch() != "main" or clone.git("status", "--porcelain"):
+        raise CommandError("the clone must be on main, without changes or untracked files", "git status")
+    clone.fast_forward()
+    checkout = open_mesh(clone.folder)
+    if checkout.mesh.backup:
+        raise UsageError(f"this mesh has backups\npass their URL instead: {checkout.mesh.backup.url}")
+    if {_origin_name(checkout), _git_node(checkout)} & {*options.lost}:
+        raise RefusedError("without backups, restore git first\nsee docs/how-to/restore-git-host.md")
+    _check_root_keys([load_signer(each).public_text for each in options.keys], checkout)
+    survey = survey_first_node(options.host, "")
+    if not (survey.is_node() and options.lost):
+        raise UsageError(
+            "without backups, pass the vault's running node as HOST and the controller's node with --lost\n"
+            f"if the vault is lost too, see {GUIDE}#replace-the-genesis-node"
+        )
+    refuse_obstacles(list(_release_obstacles(survey)))
+    _check_runs_vault(survey, checkout)
+    plan = _plan(options, checkout, None, 0, ssh_address(survey), is_intact=True)
+    confirm(clone.folder, plan)
+    plan.save(clone.folder)
+    return clone.folder, plan
+
+
+def _release_obstacles(survey: Survey) -> Iterator[Obstacle]:
+    if survey.release() != __version__:
+        fix = f"in an old clone: gitmesh node add {survey.one('node')} --on {survey.host}"
+        yield Obstacle(f"the node does not run gitmesh {__version__}", fix)
+
+
+def _check_root_keys(keys: Sequence[str], checkout: Checkout) -> None:
+    if not set(map(raw_key, keys)) <= set(map(raw_key, newest_root(checkout.files).root.roles.root.keys)):
+        raise UsageError("--key is not a current root key of the mesh")
 
 
 def _check_runs_vault(survey: Survey, checkout: Checkout) -> None:
@@ -267,7 +303,7 @@ def _clone_backup(folder: Path, lost: Sequence[str], *, is_intact: bool = False)
 def _plan(
     options: RecoverOptions,
     checkout: Checkout,
-    reader: BackupReader,
+    reader: BackupReader | None,
     taken: int,
     ssh: tuple[str, str],
     *,
@@ -295,14 +331,15 @@ def _plan(
     for name in (*lost, node):
         check_node_exists(mesh, name)
     unverified = tuple(name for name in gone if not is_gone(checkout, name, options.host))
-    store = read_files(checkout.folder / ".git", OperatorClone(checkout.folder).git("rev-parse", BACKUP))
-    services = plan_lost_services(
-        checkout,
-        node,
-        lost,
-        lambda id_: choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent),
-        is_intact=is_intact,
-    )
+    clone = OperatorClone(checkout.folder)
+    store = read_files(clone.folder / ".git", clone.git("rev-parse", BACKUP)) if reader else {}
+
+    def newest_point(id_: str) -> Point | None:
+        if reader is None:
+            return None
+        return choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent)
+
+    services = plan_lost_services(checkout, node, lost, newest_point, is_intact=is_intact)
     added = []
     if hosts_git and CONTROLLER not in resolution.holders:  # a replaced node treats even new data as lost
         controller = f"gitmesh-controller@{node}"

@@ -102,7 +102,8 @@ def recover(
     need the old clone.
 
     If only git or the controller is lost, pass the vault's running node as HOST, and name the loss with
-    --lost. That node takes over the lost roles and keeps its own data.
+    --lost. That node takes over the lost roles and keeps its own data. If the mesh has no backups and git has
+    survived, pass the folder of your clone as URL.
 
     Installs gitmesh, verifies the backup, lists the restore points and asks for confirmation. Then restores
     git and the vault under new keys, restores the applications that lost data, and reconnects other nodes.
@@ -110,7 +111,7 @@ def recover(
     Run the command again to continue after an interruption, a pull request or an approval.
     """
     from gitmesh.app.backup.storage import find_host_key, read_credential, read_storage_url
-    from gitmesh.app.recover.plan import RecoverOptions, find_unfinished, prepare_recovery
+    from gitmesh.app.recover.plan import RecoverOptions, find_unfinished, prepare_recovery, prepare_takeover
     from gitmesh.app.recover.stages import MeshRecovery
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.cli.output.fallback_consent import ask_for_fallback
@@ -134,9 +135,14 @@ def recover(
             raise CommandError("nothing was recovered")
 
     with report_errors_as(form), redirect_stdout(sys.stderr) if form == "json" else nullcontext():
-        url = read_storage_url(url)
+        if is_clone := Path(url, "mesh.yaml").is_file():
+            settings["folder"] = Path(url).resolve()
+        url = str(settings["folder"]) if is_clone else read_storage_url(url)
         options = RecoverOptions(url=url, consent=consent, **settings)
-        if not (started := find_unfinished(options)):
+        started = find_unfinished(options)
+        if not started and is_clone:
+            started = prepare_takeover(options, review)
+        if not started:
             credential = read_credential(url, storage_key, prompt_for_secret if is_interactive() else None)
             storage = BackupStorage(
                 url,
@@ -170,7 +176,8 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     from gitmesh.report.wording import in_utc
 
     yield ""
-    yield f"Verified the mesh's backup of {in_utc(plan.taken)}. Its clone will be {folder}."
+    if plan.taken:
+        yield f"Verified the mesh's backup of {in_utc(plan.taken)}. Its clone will be {folder}."
     if plan.gone:
         yield f"{plan.public} replaces {', '.join(plan.gone)}, whose old keys stop working."
     if plan.is_intact:
@@ -199,7 +206,7 @@ def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     yield f"cd {shlex.quote(str(folder))} && gitmesh status"
     for node in plan.lost:
         yield f"gitmesh node revoke {node} --sync  # status fails until its secrets rotate"
-    if plan.gone:
+    if plan.gone and plan.taken:
         yield (
             f"gitmesh backup enable {shlex.quote(plan.url)} --storage-key FILE  "
             "# with a new credential, if a lost machine may have been stolen"

@@ -7,10 +7,12 @@ import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
 
+from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.nodes import remote_enrol
 from gitmesh.app.nodes.preflight import FirstMachine
@@ -39,7 +41,7 @@ HOST = "root@new.invalid"
 
 
 @pytest.fixture
-def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> World:
     """A mesh on delphi. Of each remote script, only gitmesh, the pull and key removals are run."""
     world = World.begin(tmp_path / "world", int(time.time()), enrolled=("delphi",))
     root = world.root("delphi")
@@ -77,7 +79,8 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     world.write("modules/notes/module.yaml", MODULE)
     world.write("assignments/delphi/notes.yaml", "{}\n")
     world.commit_push()
-    backup(world, "enable", URL, "--wait=0")
+    if getattr(request, "param", "") != "no-backups":
+        backup(world, "enable", URL, "--wait=0")
     deploy(world)
     world.pull("delphi")
     for name in ("root.key", "recovery.age"):
@@ -232,3 +235,34 @@ def test_recovery_continues_after_each_approval(mesh: World) -> None:
         succeed("approve", f"--key={key}", *options)
     recover(mesh)
     assert_recovered(mesh)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("mesh", ["no-backups"], indirect=True)
+def test_lost_controller_is_replaced_from_a_clone_with_a_protected_main(
+    mesh: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    survey = Mock(host=HOST, one=lambda _: "delphi", release=lambda: __version__)
+    monkeypatch.setattr(planning, "survey_first_node", lambda *_: survey)
+    monkeypatch.setattr(planning, "ssh_address", lambda _: ("new.invalid", "22"))
+    monkeypatch.setattr("gitmesh.cli.output.node_setup.offer_ufw_rules", Mock())
+    mesh.write("nodes/athens.yaml", "address: 127.0.0.11\n")
+    mesh.enrol("athens")
+    assign_seats(mesh, "athens", CONTROLLER)
+    hook, before = mesh.bare / "hooks/update", mesh.trusted_root().roles
+    hook.write_text("#!/bin/sh\ntest $1 != refs/heads/main || { echo protected branch; exit 1; }\n")
+    hook.chmod(0o755)
+
+    keys = (f"--key={mesh.folder}/root.key", f"--recovery-key={mesh.folder}/recovery.age")
+    command = ["recover", str(mesh.mesh), HOST, "--lost=athens", *keys, "--yes", "--wait=0"]
+    while (result := CliRunner().invoke(cli, command)).exit_code:
+        proposals = mesh.refs("refs/heads/recover-*")
+        assert proposals, (result.output, result.exception)
+        git(mesh.bare, "update-ref", "refs/heads/main", *proposals)
+        git(mesh.bare, "update-ref", "-d", *proposals)
+
+    after, checkout = mesh.trusted_root().roles, open_mesh(mesh.mesh).fetched()
+    assert after.vault == before.vault and after.deployer.keys != before.deployer.keys
+    assert checkout.deployed_commit() == git(mesh.bare, "rev-parse", "main")
+    mesh.pull("delphi", int(time.time()))
+    assert (mesh.root("delphi") / "var/lib/mesh/gitmesh-controller/home").is_dir()
