@@ -156,6 +156,10 @@ def _why_no_controller(main: RemoteState, head: Head, next_node: str) -> str:
         return ""  # CI or a git hook may have the key
     old_keys, new_keys = head.trusted.root.roles.deployer.keys, main.trusted.root.roles.deployer.keys
     if next_node != running.name and set(old_keys).isdisjoint(new_keys):
+        if running.successor == next_node:
+            return (
+                f"a removal is unfinished; continue it: gitmesh node remove {running.name} --to {next_node}"
+            )
         return f"it moves the controller to {next_node}, whose job starts only after a deployment"
     if running.state == "revoked" and main.mesh.forge and main.mesh.forge.host_keys:
         return f"the revoked node {running.name} had the only key that can push to the forge"

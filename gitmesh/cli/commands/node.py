@@ -358,7 +358,7 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
 
 @node.command(epilog="Example: gitmesh node revoke athens")
 @click.argument("name", shell_complete=completers.nodes)
-@click.option("--yes", "-y", is_flag=True, help="Do not ask before removing the controller's deploy key.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before revoking the controller's node.")
 @pr_option
 @repo_option
 @format_option
@@ -378,8 +378,8 @@ def revoke(name: str, yes: bool, repo: Path | None, form: str) -> None:
     with report_errors_as(form):
         edit = revoke_node(open_to_edit(repo, fetch=True), name)
         on_forge = uses_deploy_keys(edit.checkout.folder)
-        if on_forge and name == deployed_controller(edit.checkout.record):
-            _confirm_stopping_deployments(name, yes=yes)
+        if name == deployed_controller(edit.checkout.record):
+            _confirm_stopping_deployments(name, on_forge=on_forge, yes=yes)
         if not edit.changes and form == "text":
             click.echo(f"{name} had no secrets that the vault needs to rotate; nothing was written")
             for note in edit.notes:
@@ -394,11 +394,16 @@ def revoke(name: str, yes: bool, repo: Path | None, form: str) -> None:
             click.echo(f"to undo this before it is merged, {first} gitmesh forge setup", err=True)
 
 
-def _confirm_stopping_deployments(name: str, *, yes: bool) -> None:
+def _confirm_stopping_deployments(name: str, *, on_forge: bool, yes: bool) -> None:
     """Warn, and ask in a terminal. A script continues, because it may be responding to a theft."""
+    effect = "and a revoked node receives no more updates\n  you must then replace the controller"
+    if on_forge:
+        effect = (
+            "and this removes it from the forge immediately\n"
+            "  nothing is deployed, not even this revocation, until the controller is replaced"
+        )
     click.echo(
-        f"warning: {name} has the only key that can deploy, and this removes it from the forge immediately\n"
-        "  nothing is deployed, not even this revocation, until the controller is replaced: gitmesh recover\n"
+        f"warning: {name} has the only key that can deploy, {effect}: gitmesh recover\n"
         f"  to replace a working server instead: gitmesh node remove {name} --to NODE",
         err=True,
     )
