@@ -9,8 +9,6 @@ from msgspec.structs import replace
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.forced_rotations import Exposure, received_by_node, request_rotations
 from gitmesh.app.keys.node_token import NodeFile
-from gitmesh.app.nodes.access import Route
-from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -58,8 +56,3 @@ def _describe_secrets(name: str, exposure: Exposure) -> Iterator[str]:
         yield f"{name} may have received more secrets: {exposure.history_gap}"
     yield f"wipe the disk of {name} before you give up the machine, because it still has data and secrets"
     yield f"if someone else may get the disk first: gitmesh node revoke {name}"
-
-
-def shut_down_step(route: Route) -> ShellStep:
-    """Return the step after which a machine starts nothing at boot. It also leaves the WireGuard network."""
-    return ShellStep(route, "gitmesh leave --yes", purpose="Uninstall the retired node, keeping its data.")

@@ -69,6 +69,9 @@ class GitHostMove:
             *start_steps.hook_steps(self._old_route, shlex.quote(str(self._places["repo"]))),
             start_steps.push_checks_step(first, enabled=False),
         )
+        self._on_step(
+            ShellStep(first.folder, "", purpose="Copy the branches while the repository is in use.")
+        )
         with self._history() as history:
             history.copy_branches(self._old_url, self._new_url)
 

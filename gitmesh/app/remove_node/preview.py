@@ -15,11 +15,12 @@ from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import ProviderKind
 from gitmesh.core.model.transfer import Storage
-from gitmesh.core.plan.public_changes import PublicKind, public_changes
+from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
 from gitmesh.report.plan import describe_public_change
@@ -54,7 +55,7 @@ def preview_removal(removal: Removal) -> RemovalPreview:
         services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
     )
     preview.public += dns_changes(removal)
-    if not (removal.new and (removal.services or removal.roles)):
+    if not (removal.new and (removal.services or removal.roles or removal.merged)):
         return preview
     preview.conflicts += _node_conflicts(removal)
     if preview.conflicts:
@@ -70,6 +71,13 @@ def preview_removal(removal: Removal) -> RemovalPreview:
     preview.conflicts += _target_conflicts(removal, after, preview.data)
     if GIT in removal.roles:
         preview.conflicts += _git_conflicts(removal)
+        preview.public.append(f"the mesh's repository moves to {removal.new}, so other clones need a new URL")
+    for relay in ssh_relays(after.resolve()[0], removal.old):
+        preview.warnings.append(
+            f"{removal.old} will forward port {relay.port} for all clients that its firewall admits as input"
+        )
+    if removal.roles:
+        preview.warnings.append("--cancel works only until the commit that moves the roles is on main")
     if len(removal.services) > len(PORTS):
         ports = f"{GROUP_PORTS[0]}-{GROUP_PORTS[-1]}"
         preview.warnings.append(f"a firewall on {removal.old} must admit {removal.new} to TCP ports {ports}")
@@ -80,7 +88,7 @@ def dns_changes(removal: Removal) -> list[str]:
     """Return what must point to the new node before the old one is retired."""
     now = removal.checkout.resolve()[0]
     changes = public_changes(removal.at_start().checkout.resolve()[0], now)
-    lines = [describe_public_change(each) for each in changes if each.kind is not PublicKind.PORT]
+    lines = list(map(describe_public_change, changes))
     edge = now.holders.get(EDGE_SEAT, "")
     if not lines and removal.old in (now.record.of(edge).forwarded_by or ()):
         return [f"{removal.old} will stop forwarding visitors, so DNS must point to {node_of(edge)}"]
@@ -99,7 +107,11 @@ def _node_conflicts(removal: Removal) -> Iterator[str]:
         yield f"{new.name} is being removed itself"
     for id_ in removal.services:
         if (target := removal.target_of(id_)) in mesh.assignments:
-            yield f"{target} already exists, and a node runs a module only once; move one to another node"
+            yield (
+                f"{target} already exists, and a node runs a module only once; "
+                f"to keep both: gitmesh move {id_} OTHER-NODE --sync; "
+                f"to continue without the data of {id_}: {_removal_commands(removal, id_)}"
+            )
     callers = [
         each.name for each in mesh.nodes.values() if each.is_member and each.wireguard and not each.endpoint
     ]
@@ -107,12 +119,28 @@ def _node_conflicts(removal: Removal) -> Iterator[str]:
         yield (f"{', '.join(callers)} cannot connect; set `wireguard.endpoint` in nodes/{new.name}.yaml")
 
 
+def _removal_commands(removal: Removal, id_: str) -> str:
+    commands = []
+    for (consumer, name), binding in removal.checkout.resolve()[0].bindings.items():
+        if binding.by == id_ != consumer:
+            commands.append(f"gitmesh pin {consumer} {name} {removal.target_of(id_)}")
+            if binding.contract.keeps_content:
+                commands.append(f"gitmesh assign {consumer} --fresh {name}")
+    if commands:
+        commands.append("gitmesh sync --commit")
+    commands.append(f"gitmesh remove {id_}")
+    return " && ".join(commands)
+
+
 def _move_conflicts(removal: Removal, after: Checkout) -> Iterator[str]:
     resolution, refusals = after.resolve()
     for each in refusals:
         yield "; ".join([f"{each.subject}: {each.message}", *(fix.text for fix in each.answers[:1])])
-    for id_ in () if refusals else removal.services:
-        entry = resolution.record.of(removal.target_of(id_))
+    targets = {id_: id_ for id_, _ in removal.databases} | {
+        id_: removal.target_of(id_) for id_ in removal.services
+    }
+    for id_, target in () if refusals else targets.items():
+        entry = resolution.record.of(target)
         if names := [*entry.moving, *entry.data_at]:
             yield (
                 f"{id_} would be down until you copy {', '.join(names)}; finish its earlier move or upgrade, "
@@ -126,6 +154,8 @@ def _left_behind(removal: Removal) -> Iterator[str]:
         if each.spread:
             places = "".join(f", {path}" for path in record.of(each.id).places.values())
             yield f"{each.id}, which belongs to a spread{places}"
+    for id_ in removal.merged:
+        yield f"{id_}, except for the data of its consumers, which moves to {removal.target_of(id_)}"
     for binding in _host_bindings(removal.checkout, removal.services, "access"):
         yield f"{binding.fields['location']}, which {binding.consumer.id} uses but gitmesh does not manage"
     for id_, orphan in record.orphans.items():
@@ -140,6 +170,8 @@ def _interruptions(removal: Removal) -> Iterator[str]:
     for id_, entry in sorted(removal.checkout.record.assignments.items()):
         if node_of(id_) != removal.old and (used := sorted({*entry.providers.values()} & {*moving})):
             yield f"{id_}: without {', '.join(used)} during that time"
+    for (id_, name), server in sorted(removal.databases.items()):
+        yield f"{id_}: stopped while `{name}` is copied from {server} to {removal.target_of(server)}"
     if GIT in removal.roles:
         yield "git: rejects pushes while the repository is copied"
     yield f"services whose secrets {removal.old} knew: restarted when these rotate"

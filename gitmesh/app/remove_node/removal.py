@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
@@ -11,13 +11,16 @@ from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.recover.roles import CONTROLLER, GIT, VAULT, find_holder, take_seat
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.workspace.assignment_edits import pin_provider, unassign_module
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.rename_edits import rename_in_files
+from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Node
+from gitmesh.core.resolve.backups import is_dumped
 
 _ROLES = (GIT, CONTROLLER, VAULT)
 
@@ -63,7 +66,39 @@ class Removal(Struct, frozen=True):
     @property
     def services(self) -> list[str]:
         """Return the assignments that transfers move. Those of a spread end with the node."""
-        return [each.id for each in self.assignments if not (each.spread or {*each.holds} & {*_ROLES})]
+        own = (each.id for each in self.assignments if not (each.spread or {*each.holds} & {*_ROLES}))
+        merged = self.merged
+        return [id_ for id_ in own if id_ not in merged]
+
+    @property
+    def merged(self) -> list[str]:
+        """Return the servers that the new node also runs. Only their consumers' databases or buckets move."""
+        mesh, found = self.checkout.mesh, []
+        for each in self.assignments:
+            provisions = mesh.modules[each.module].provides.values()
+            is_server = bool(provisions) and all(map(is_dumped, provisions))
+            if is_server and not each.spread and self.target_of(each.id) in mesh.assignments:
+                found.append(each.id)
+        return found
+
+    @property
+    def databases(self) -> dict[tuple[str, str], str]:
+        """Return the `merged` server of each consumer and requirement that still uses one."""
+        merged = self.merged
+        bindings = self.checkout.resolve()[0].bindings if merged else {}
+        return {key: each.by for key, each in bindings.items() if each.by in merged}
+
+    @property
+    def moved_databases(self) -> dict[tuple[str, str], str]:
+        """Return the `databases` that main has pinned to the new node's servers since the removal began."""
+        servers = {self.target_of(id_): id_ for id_ in self.merged}
+        start, current, found = self.at_start(), self.checkout.mesh.assignments, {}
+        for before in start.checkout.mesh.assignments.values():
+            if now := current.get(before.id) or current.get(self.target_of(before.id)):
+                for name, server in now.pins.items():
+                    if server in servers and before.pins.get(name) != server:
+                        found[now.id, name] = servers[server]
+        return found
 
     @property
     def roles(self) -> list[str]:
@@ -81,6 +116,11 @@ class Removal(Struct, frozen=True):
         targets = (self.target_of(id_) for id_ in self.at_start().services)
         return [id_ for id_ in targets if id_ in self.checkout.mesh.assignments]
 
+    @property
+    def affected(self) -> list[str]:
+        """Return the services that have moved, or whose databases have."""
+        return sorted({*self.arrived, *(id_ for id_, _ in self.moved_databases)})
+
     def target_of(self, id_: str) -> str:
         return f"{module_of(id_)}@{self.new}"
 
@@ -95,7 +135,8 @@ class Removal(Struct, frozen=True):
         return self.at(f"{git_output(self.checkout.folder, *search, '--', self._file.path)}^")
 
     def with_services_moved(self) -> Checkout:
-        after = _move(self.checkout, self.services, self.new)
+        pins = {key: self.target_of(server) for key, server in self.databases.items()}
+        after = _move(_pin(self.checkout, pins), self.services, self.new)
         if CONTROLLER in self.roles and (holder := find_holder(after, CONTROLLER)) and holder.fresh:
             draft, _ = open_assignment(after, holder.id)
             draft.drop(["fresh"])  # it applies once, and the controller's move sets it again
@@ -103,7 +144,7 @@ class Removal(Struct, frozen=True):
         return after.with_files({self._file.path: self._file.put({"successor": self.new}).blob})
 
     def with_services_returned(self) -> Checkout:
-        after = _move(self.checkout, self.arrived, self.old)
+        after = _move(_pin(self.checkout, self.moved_databases), self.arrived, self.old)
         return after.with_files({self._file.path: self._file.drop("successor").blob})
 
     def with_seats_moved(self) -> Checkout:
@@ -121,9 +162,27 @@ class Removal(Struct, frozen=True):
             after = after.with_files({holder.at.file: None})
         return after
 
+    def without_merged_servers(self) -> Checkout:
+        """Return the mesh in which the new node's servers have the seats and choices of the `merged` ones."""
+        after = self.checkout
+        for id_ in self.merged:
+            server, target = after.mesh.assignments[id_], self.target_of(id_)
+            draft, _ = open_assignment(after, target)
+            draft.put_each("holds", list(server.holds))
+            after = after.with_files({**unassign_module(after, server).changes, draft.path: draft.blob})
+            chosen = (key for key, provider in after.mesh.choose.items() if provider == id_)
+            after = after.with_files(request_changes(after, "choose", {(key,): target for key in chosen}))
+        return after
+
     @property
     def _file(self) -> NodeFile:
         return NodeFile(self.old, self.checkout.files[f"nodes/{self.old}.yaml"])
+
+
+def _pin(checkout: Checkout, providers: Mapping[tuple[str, str], str]) -> Checkout:
+    for requirement, provider in providers.items():
+        checkout = checkout.with_files(pin_provider(checkout, [requirement], provider).changes)
+    return checkout
 
 
 def _move(checkout: Checkout, ids: Collection[str], node: str) -> Checkout:

@@ -56,8 +56,10 @@ class RoleMove(Struct, frozen=True):
         if load_root_chain(checkout).pending:
             raise CommandError("another trust change is unfinished; sign or delete it", "gitmesh trust show")
         if not self.signing.keys:
+            folder = f"~/.gitmesh/{checkout.mesh.name}"
+            options = f"--key {folder}/root.key" + f" --recovery-key {folder}/recovery.age" * (VAULT in roles)
             raise UsageError(
-                f"the roles of {self.removal.old} need a new trust root\npass a root key with --key"
+                f"the roles of {self.removal.old} need a new trust root\npass your keys, as in: {options}"
             )
         trusted = set(map(raw_key, newest_root(checkout.files).root.roles.root.keys))
         for path in self.signing.keys:

@@ -7,18 +7,21 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import RootSigning
-from gitmesh.app.nodes.access import route_in, ssh_prefix_lookup
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.access import ssh_prefix_lookup
 from gitmesh.app.nodes.await_deployment import Outcome
 from gitmesh.app.nodes.deploy_keys import update_node_keys
-from gitmesh.app.nodes.retirement import retire_node, shut_down_step
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.recover.old_nodes import find_node, reconnect_script
+from gitmesh.app.nodes.retirement import retire_node
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
+from gitmesh.app.nodes.ssh import SshError
+from gitmesh.app.recover.old_nodes import reconnect_script
 from gitmesh.app.recover.roles import GIT, find_holder
 from gitmesh.app.remove_node.commits import (
     SIGN_HINT,
@@ -28,10 +31,11 @@ from gitmesh.app.remove_node.commits import (
     update_clone,
     write_mesh,
 )
+from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.preview import RemovalPreview, dns_changes, preview_removal
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.role_move import RoleMove
-from gitmesh.app.remove_node.waits import RemovalWaits
+from gitmesh.app.remove_node.waits import RemovalWaits, abandon_commands
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.pull_requests import find_proposal
@@ -68,26 +72,28 @@ class NodeRemoval(Struct, kw_only=True):
         if removal.new and removal.checkout.mesh.nodes[removal.new].state == "revoked":
             raise RefusedError(
                 f"{removal.new} has left the mesh, so it cannot take over\n"
-                "see docs/how-to/replace-server.md#if-something-fails"
+                "see docs/how-to/replace-server.md#if-something-fails",
+                f"gitmesh node remove {self.old} --cancel",
             )
         self._role_move(removal).check_keys()
-        if removal.services or not (removal.node.successor or removal.node.retired):
+        if removal.services or removal.databases or not (removal.node.successor or removal.node.retired):
             self._move_services(removal)
         if (removal := self._read()).roles:
-            self.waits.running(removal.arrived, self.old)
+            self.waits.running(removal.affected, self.old)
             self._publish_roles(self._read())
         self._start_roles(self._read())
         if not (removal := self._read()).node.retired:
-            self.waits.running(removal.arrived, self.old)
+            self.waits.running(removal.affected, self.old)
             self._require_dns(removal)
             publish_stage(self.clone, f"Retire {self.old}", self._write_retirement)
         self._shut_down(self._read())
 
     def cancel(self) -> None:
         removal = self._read()
-        if removal.node.retired or removal.roles != removal.at_start().roles:
+        has_left = removal.node.retired or OldMachine(removal).is_uninstalled
+        if has_left or removal.roles != removal.at_start().roles:
             raise RefusedError(
-                f"it is too late to cancel, because {self.old} has given up its roles or is retired\n"
+                f"it is too late to cancel, because main moves the roles of {self.old}, or it has left\n"
                 "finish the removal, or see docs/how-to/replace-server.md#if-something-fails"
             )
         for title in (
@@ -99,9 +105,10 @@ class NodeRemoval(Struct, kw_only=True):
                 self.notes.append(f"close {proposal.url or proposal.branch} without merging it")
         if removal.new:  # first, because main no longer names it once a pull request is merged
             self.notes += update_node_keys(self.clone.folder, removal.new)
-            self.notes.append(
-                f"if {removal.new} is permanently lost: gitmesh node revoke {removal.new} --sync"
-            )
+            if removal.checkout.mesh.nodes[
+                removal.new
+            ].is_member:  # now, because the wait may not end without it
+                warn(f"if {removal.new} is permanently lost: {abandon_commands(self.old, removal.new)}")
         if removal.node.successor:
             if dns_changes(removal):
                 self.notes.append(f"if you have changed DNS records, point them to {self.old} again")
@@ -111,12 +118,19 @@ class NodeRemoval(Struct, kw_only=True):
         self._settle()
 
     def _move_services(self, removal: Removal) -> None:
-        is_empty = not (removal.services or removal.roles)
+        is_empty = not (removal.services or removal.roles or removal.merged)
         title = f"Retire {self.old}" if is_empty else f"Move the services of {self.old}"
         if not find_proposal(self.clone.folder, title):
             self.waits.deployed()  # the record must know where all data is
             removal = self._read()
-            self.review(preview_removal(removal))
+            preview = preview_removal(removal)
+            if is_empty and self.to:
+                preview.warnings.append(f"{self.old} has no services or roles, so nothing moves to {self.to}")
+            if self.dns_changed and preview.public:
+                preview.warnings.append(
+                    f"with --dns-changed, clients that still use {self.old} fail as soon as it is retired"
+                )
+            self.review(preview)
         if not is_empty:
             self._announce(f"Copy the data while the services run, then start them on {removal.new}.")
             publish_stage(
@@ -126,11 +140,12 @@ class NodeRemoval(Struct, kw_only=True):
     def _publish_roles(self, removal: Removal) -> None:
         # Retiring in the same commit saves a pull request. The built-in git host needs none, and must move
         # before DNS does, because nodes may know it by one of the sites' names.
-        retires = GIT not in removal.roles
+        retires = GIT not in removal.roles and not OldMachine(removal).needs_tunnel
         if retires:
             self._require_dns(removal)
 
         def write() -> None:
+            self._announce("Move the roles. Once this commit is on main, --cancel no longer works.")
             self._role_move(removal).write()
             if retires and not (self.clone.folder / PENDING_ROOT_PATH).exists():
                 self._write_retirement()
@@ -170,8 +185,15 @@ class NodeRemoval(Struct, kw_only=True):
     def _write_retirement(self) -> None:
         checkout = open_mesh(self.clone.folder).fetched()
         write_mesh(checkout, Removal(checkout, self.old, "").with_seats_moved())
+        removal = Removal(
+            open_mesh(self.clone.folder), self.old, checkout.mesh.nodes[self.old].successor or ""
+        )
+        write_mesh(removal.checkout, removal.without_merged_servers())
         edit = retire_node(open_mesh(self.clone.folder), self.old)
         write_changes(edit.checkout, edit.final_changes())
+        if (machine := OldMachine(removal)).needs_tunnel:
+            with suppress(SshError):  # an offline node can retire too, and the last stage reports it
+                machine.uninstall(self.on_step)
 
     def _shut_down(self, removal: Removal) -> None:
         self.waits.deployed()
@@ -179,14 +201,13 @@ class NodeRemoval(Struct, kw_only=True):
         self.notes += update_node_keys(checkout.folder, self.old, revoke=True)
         self.notes += retire_node(checkout, self.old).notes
         try:
-            # After the DNS change, the old node's host name may lead to the new one.
-            route = find_node(checkout, self.old, route_in(checkout, removal.new or self.old).host)
-        except CommandError:
-            self.notes.append(
-                f"could not uninstall {self.old}; unless that is already done, run there: sudo gitmesh leave"
-            )
-        else:
-            run_steps([shut_down_step(route)], self.on_step)
+            OldMachine(removal).uninstall(self.on_step)
+        except CommandError as error:
+            raise CommandError(
+                f"{self.old} is retired, but may still start services at boot: {error.message}\n"
+                "the only remaining step is to uninstall it, unless that is already done",
+                f"sudo gitmesh leave  # on {self.old}",
+            ) from None
         self._announce("Wait for the secrets to rotate.")
         self._settle()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from pathlib import Path
+from time import monotonic
 
 from msgspec import Struct
 
@@ -13,16 +14,19 @@ from gitmesh.app.nodes.await_deployment import Outcome, WaitResult, await_deploy
 from gitmesh.app.nodes.await_restore import is_running
 from gitmesh.app.nodes.mesh_status import status_reader
 from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh import SshError
 from gitmesh.app.nodes.sync_rounds import Goal, Round
 from gitmesh.app.nodes.waker import START_DEPLOY
 from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 
 _PATIENCE_SECONDS = 150
 """Services report failures until their providers' nodes have pulled too."""
-_APPROVE = "gitmesh approve --wait 0 --key FILE"
+_PROBE_SECONDS = 20
+_APPROVE = "gitmesh approve --key FILE"
 
 
 class RemovalWaits(Struct, frozen=True):
@@ -34,17 +38,23 @@ class RemovalWaits(Struct, frozen=True):
 
     def require_approval(self) -> None:
         if any(each.reason is Reason.AWAITS_APPROVAL for each in status_reader(self.folder)().conditions):
-            raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, _APPROVE)
+            expected = "its alarm is expected, because the next run publishes the approval"
+            raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, f"{_APPROVE} --wait 0", expected)
 
     def deployed(self) -> None:
         self._reach(Goal(remaining=lambda _: []))
 
     def running(self, ids: Collection[str], old: str | None = None) -> None:
         """Wait until the services run, and a deployment records that their data has left the node `old`."""
+        next_probe, advice = monotonic() + _PROBE_SECONDS, list[str]()
 
         def remaining(round_: Round) -> list[str]:
+            nonlocal next_probe, advice
             if not is_running(round_.status, ids):
-                return ["the services are not running yet"]
+                if old and monotonic() >= next_probe:
+                    advice = self._lost_successor_advice(round_, old)
+                    next_probe = monotonic() + _PROBE_SECONDS
+                return ["the nodes have not finished this stage yet", *advice]
             checkout = open_mesh(self.folder).fetched()
             if not any(old in each.spec.data_nodes for each in checkout.record.transfers.values()):
                 return []
@@ -76,6 +86,24 @@ class RemovalWaits(Struct, frozen=True):
         """Wait as `gitmesh sync` does, and return the result even if something has failed."""
         return await_deployment(open_mesh(self.folder), Goal(), self.minutes, self.on_waiting)
 
+    def _lost_successor_advice(self, round_: Round, old: str) -> list[str]:
+        """Return the way out if the new node is unreachable during a copy. Status takes minutes to notice."""
+        phases = {
+            phase for each in round_.status.nodes if each.node == old for phase in each.transfers.values()
+        }
+        checkout = open_mesh(self.folder)
+        new = checkout.mesh.nodes[old].successor
+        if not new or phases <= {*OUTCOMES}:
+            return []
+        try:
+            ShellStep(route_in(checkout, new), "true").run()
+        except SshError:
+            return [
+                f"{new} is unreachable; the move and any stopped services wait until it is back",
+                f"if it is lost, keep it off, press Ctrl-C and run: {abandon_commands(old, new)}",
+            ]
+        return []
+
     def _reach(self, goal: Goal) -> WaitResult:
         result = await_deployment(open_mesh(self.folder), goal, self.minutes, self.on_waiting)
         if result.outcome is Outcome.AWAITS_APPROVAL:
@@ -85,3 +113,8 @@ class RemovalWaits(Struct, frozen=True):
             advice = "run the command again to continue, or add --cancel"
             raise CommandError(f"the removal {state}\n\n{result.describe(self.folder)}\n\n{advice}")
         return result
+
+
+def abandon_commands(old: str, new: str) -> str:
+    """Return the commands that restart services whose handover a lost node can no longer confirm."""
+    return f"gitmesh node revoke {new} --sync; gitmesh node remove {old} --cancel"

@@ -30,10 +30,11 @@ _MESH_WIDE_ROLES = {
 
 @click.command(epilog="Example: gitmesh leave --keep-running")
 @click.option("--keep-running", is_flag=True, help="Keep the services running as ordinary systemd units.")
+@click.option("--keep-tunnel", is_flag=True, hidden=True, help="Keep WireGuard up until the next reboot.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @root_option
 @format_option
-def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
+def leave(keep_running: bool, keep_tunnel: bool, yes: bool, root: Path, form: str) -> None:
     """Uninstall gitmesh from this node.
 
     Stops the node's services and removes gitmesh's systemd units, its state and the node's keys. Service
@@ -54,7 +55,7 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
                     _confirm(yes, again)
                     warnings: list[str] = []
                     with progress_line() as doing:
-                        uninstall(files, footprint, kept_in, doing, warnings.append)
+                        uninstall(files, footprint, kept_in, doing, warnings.append, keep_tunnel=keep_tunnel)
                     for each in warnings:
                         click.echo(safe(f"warning: {each}"), err=True)
         except KeyboardInterrupt:

@@ -22,7 +22,7 @@ class PortRequest(Struct, frozen=True):
     assignment: Assignment
     requirement: Requirement
     previous: int | None = None
-    """The number that a moving port had on this node before, or else, if public, on the node that it leaves."""
+    """The number that a moving port had on this node before, or, if public, on the node that it leaves."""
 
     @property
     def key(self) -> tuple[str, str]:

@@ -204,6 +204,15 @@ def take_down(root: RootDir) -> bool:
     return bool(files)
 
 
+def keep_until_reboot(root: RootDir) -> None:
+    """Remove the interface's files, but leave it up. Raises OSError."""
+    files = managed_files(root)
+    if files and has_systemd(root.path):
+        run("systemctl", "disable", SERVICE)
+    for each in files:
+        root.remove(each)
+
+
 def stop_managing(root: RootDir) -> None:
     """Remove gitmesh's header from the WireGuard files, leaving the interface up. Raises OSError."""
     for each in managed_files(root):

@@ -151,10 +151,13 @@ def uninstall(
     kept_in: str,
     progress: Callable[[str], None],
     warn: Callable[[str], None],
+    *,
+    keep_tunnel: bool = False,
 ) -> None:
     """Stop the services and remove gitmesh's files. Raises OSError and `ContainerError`.
 
     If `kept_in` names a folder, the services continue as standalone units with their files there.
+    `keep_tunnel` leaves WireGuard up until a reboot, for a caller that is connected through it.
     """
     live = has_systemd(root.path)
     if live:
@@ -209,7 +212,10 @@ def uninstall(
             release_forwarding(root)
             remove_guard(root)
         install_relay(root, ())
-        (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
+        if kept_in:
+            wireguard.stop_managing(root)
+        else:
+            (wireguard.keep_until_reboot if keep_tunnel else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)
     if live:
         systemctl("daemon-reload")

@@ -9,25 +9,31 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.forge_setup.history import History
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
 from gitmesh.app.nodes.access import Route
+from gitmesh.app.nodes.await_deployment import Outcome
 from gitmesh.app.nodes.retirement import retire_node
 from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh import HostDownError
 from gitmesh.app.recover.roles import CONTROLLER, GIT, take_seat, with_role_keys
-from gitmesh.app.remove_node import git_host, role_move, run
+from gitmesh.app.remove_node import git_host, old_machine, role_move, run, waits
 from gitmesh.app.remove_node.commits import OperatorNeededError, write_mesh
 from gitmesh.app.vault import read_vault_status, recover_store
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.cli.main import cli
 from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin
+from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.trust.documents import VaultRole
 from gitmesh.vault.keys import ensure_vault_keys
 from tests.cli.commands.test_node_remove import NEW, OLD, removal
+from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G8")]
@@ -165,3 +171,71 @@ def test_cancellation_fails_while_the_services_are_down(world: World) -> None:
     waits = Mock(running=Mock(side_effect=CommandError("stuck")))
     with pytest.raises(CommandError, match="stuck"):
         replace(command(world), waits=waits).cancel()
+
+
+def test_node_retires_after_its_vault_has_moved(world: World) -> None:
+    write_roles(world)
+    assert deploys(world)
+    assert removal(world).checkout.record.of(f"gitmesh-vault@{NEW}").moving
+    command(world)._write_retirement()
+    assert deploys(world) and removal(world).node.retired
+
+
+def test_old_node_keeps_its_forge_keys_until_a_deployment(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(run, "update_node_keys", update := Mock())
+    stuck = Mock(deployed=Mock(side_effect=CommandError("stuck")))
+    with pytest.raises(CommandError, match="stuck"):
+        replace(command(world), waits=stuck)._shut_down(removal(world))
+    update.assert_not_called()
+
+
+@pytest.mark.parametrize("is_online", [True, False])
+def test_node_behind_wireguard_is_uninstalled_or_the_command_fails(
+    world: World, monkeypatch: pytest.MonkeyPatch, is_online: bool
+) -> None:
+    root = world.root("athens")
+
+    def run_through_tunnel(step: ShellStep) -> str:
+        if not is_online or "retired" in git(world.bare, "show", "main:nodes/athens.yaml"):
+            raise HostDownError("cannot reach athens", "timed out", "ssh athens")
+        if step.script.startswith("gitmesh "):
+            assert gitmesh(*step.script.split()[1:], "--root", root).exit_code == 0
+        return ""
+
+    monkeypatch.setattr(ShellStep, "run", run_through_tunnel)
+    monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", True)
+    removing = replace(command(world), old="athens", waits=Mock(settled=lambda: Mock(caveats=[])))
+    if is_online:
+        removing.run()
+    else:
+        with pytest.raises(CommandError) as caught:
+            removing.run()
+        assert "gitmesh leave" in str(caught.value.command)
+    assert open_mesh(world.mesh).mesh.nodes["athens"].retired
+    assert (root / "etc/gitmesh/node.yaml").exists() != is_online
+
+
+def test_wait_names_the_way_out_when_the_new_node_is_lost(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        ShellStep, "run", Mock(side_effect=HostDownError("cannot reach it", "timed out", "ssh"))
+    )
+    monkeypatch.setattr(waits, "_PROBE_SECONDS", 0)
+    monkeypatch.setattr(waits, "await_deployment", wait := Mock(return_value=Mock(outcome=Outcome.HEALTHY)))
+    waits.RemovalWaits(world.mesh, 1, print).running([f"notes@{NEW}"], OLD)
+    goal = wait.call_args.args[1]
+    for phase, is_offered in ((TransferPhase.RELEASED, True), (TransferPhase.DONE, False)):
+        status = Mock(nodes=[Mock(node=OLD, transfers={"t1": phase}, assignments={})])
+        assert (f"gitmesh node revoke {NEW}" in goal.remaining(Mock(status=status))[-1]) == is_offered
+
+
+def test_revoking_the_controller_asks_without_a_forge(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    checkout = open_mesh(world.mesh)
+    write_mesh(checkout, take_seat(checkout, CONTROLLER, OLD).after())
+    assert deploys(world)
+    monkeypatch.setattr("gitmesh.cli.commands.node.is_interactive", lambda: True)
+    assert CliRunner().invoke(cli, ["node", "revoke", OLD, f"--repo={world.mesh}"], "n\n").exit_code == 1
+    assert not git(world.mesh, "status", "--porcelain")
