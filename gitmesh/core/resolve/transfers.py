@@ -285,15 +285,17 @@ class _TransferPlanner:
     def _with_participants(self, spec: Transfer) -> Transfer:
         """Return `spec` with current keys, and with the nodes that must follow a new address."""
         holds, followers = spec.holds, set()
+        relaying: tuple[str, ...] = ()
         if spec.writer not in ("", spec.assignment) and spec.assignment in self.entries:
             consumers = (
                 id_ for id_, each in self.entries.items() if spec.assignment in each.providers.values()
             )
             holds = tuple(sorted({*consumers} - {spec.assignment}))
             followers = {*holds, *self.entries[spec.assignment].providers.values()}
+            relaying = self.before.of(spec.assignment).forwarded_by or ()
             if holds:
                 followers.add(self.after.holders.get("mesh-vault", ""))
-        names = sorted({*spec.nodes, *spec.data_nodes, *map(node_of, followers)})
+        names = sorted({*spec.nodes, *spec.data_nodes, *map(node_of, followers), *relaying})
         return replace(
             spec, holds=holds, nodes={name: each for name in names if (each := self._participant(name))}
         )

@@ -20,9 +20,10 @@ from gitmesh.trust.declaration_bytes import read_declaration
 def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, AssignmentSpec]:
     """Return the declared assignments and those that still run here, open to the edge that serves them."""
     specs = dict(declaration.assignments)
-    # An edge that is moving back here believes this node until the handover, when the relay is removed.
-    relays = declaration.relays or installed_relays(node.root)
-    new_edges = {each.target for each in relays}
+    # An edge that is moving again believes this node until the handover, when the relay changes.
+    installed = installed_relays(node.root)
+    relays = declaration.relays or installed
+    new_edges = sorted({each.target for each in (*relays, *installed)})
     unfinished = (each for each in load_journals(node.root).values() if not each.is_finished)
     held = {id_ for each in unfinished for id_ in each.transfer.holds}
     for id_ in node.applied_ids() if node.root.exists(GUARD_SCRIPT) else ():

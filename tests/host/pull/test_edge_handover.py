@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import Declaration, GuardSpec
 from gitmesh.core.model.relay import RELAY_PORT, RelaySpec
+from gitmesh.core.model.transfer import TransferPhase, TransferProgress
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.journal import TransferJournal, begin_journal, remove_journal
 from gitmesh.host.pull.guarded_specs import guarded_specs
@@ -25,8 +26,8 @@ from gitmesh.host.runtimes.guard.script import guard_script
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.relay_unit import RELAY_SERVICE, install_relay, installed_relays, relay_command
 from gitmesh.host.runtimes.units import ETC_UNITS
-from tests.core.resolve.test_edge_move import NEW, OLD, edge_move, ssh_move
-from tests.core.resolve.test_routes import assignment
+from tests.core.resolve.test_edge_move import EDGE, MOVE, NEW, OLD, edge_move, enrolled, ssh_move
+from tests.core.resolve.test_routes import assignment, resolved
 
 
 @pytest.fixture
@@ -80,6 +81,24 @@ def test_relay_port_stays_closed_until_the_edge_has_returned(node: Any) -> None:
         install_relay(node.root, relays)
         guards = [each for spec in guarded_specs(node, returning).values() for each in spec.guards]
         assert (GuardSpec(NEW, RELAY_PORT) in guards) == bool(relays)
+
+
+def test_relay_follows_a_second_move_only_at_its_handover(node: Any) -> None:
+    files = enrolled() | {"assignments/athens/app.yaml": ""}  # a site would involve the vault's node anyway
+    record = resolved({}, files | MOVE).record
+    edge = replace(record.of("caddy@athens"), forwarded_by=("delphi",))
+    record = replace(record, assignments={**record.assignments, "caddy@athens": edge})
+    again = {EDGE: "", "assignments/sparta/caddy.yaml": MOVE["assignments/athens/caddy.yaml"]}
+    after = build_declarations(resolved({}, files | again, record))["delphi"]
+    (transfer,) = after.transfers.values()
+    install_relay(node.root, declarations("delphi")[1].relays)
+    for phase, target in ((TransferPhase.READY, NEW), (TransferPhase.DONE, transfer.nodes["sparta"].address)):
+        progress = TransferProgress(phase=phase)
+        begin_journal(node.root, TransferJournal(transfer=transfer, started=0, progress=progress))
+        assert not _relay_ports(node, Mock(), after)
+        assert {each.target for each in installed_relays(node.root)} == {target}
+        guards = [each for spec in guarded_specs(node, after).values() for each in spec.guards]
+        assert GuardSpec(target, RELAY_PORT) in guards
 
 
 def test_relay_is_started_only_once_it_listens(node: Any) -> None:

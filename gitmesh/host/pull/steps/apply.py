@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.data.handover import FINAL
+from gitmesh.core.data.handover import FINAL, stopping_node
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.core.model.relay import RelaySpec
+from gitmesh.core.model.transfer import Transfer
 from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.summary import ApplySummary
@@ -144,13 +146,27 @@ def _relay_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
     taken = {port for each in needed for port in _published_ports(each)}
     try:
         for journal in load_journals(node.root).values():
+            if journal.progress.phase in FINAL:
+                continue
+            relays = _before_handover(journal.transfer, relays, installed_relays(node.root))
             arriving = declaration.assignments.get(journal.transfer.assignment)
-            if arriving and "route" in arriving.provides and journal.progress.phase not in FINAL:
+            if arriving and "route" in arriving.provides:
                 relays = installed_relays(node.root)  # keep forwarding until a returning edge can start
         install_relay(node.root, [each for each in relays if each.port not in taken])
     except (ContainerError, OSError) as error:
         return [ApplyFailure("relay", f"cannot forward the moved ports: {error}")]
     return []
+
+
+def _before_handover(
+    transfer: Transfer, declared: Sequence[RelaySpec], installed: Sequence[RelaySpec]
+) -> tuple[RelaySpec, ...]:
+    """Return the `declared` relays, keeping the installed target of those that `transfer` will redirect."""
+    old, new = transfer.nodes.get(stopping_node(transfer)), transfer.nodes.get(transfer.leader)
+    if old is None or new is None or old == new:
+        return tuple(declared)
+    serving = {each.port: each for each in installed if each.target == old.address}
+    return tuple(serving.get(each.port, each) if each.target == new.address else each for each in declared)
 
 
 def _published_ports(spec: AssignmentSpec) -> set[int]:
