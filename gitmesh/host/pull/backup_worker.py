@@ -11,9 +11,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupProgress, BackupStatus
+from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.host.backup.job import BackupJob, remove_scratch
 from gitmesh.host.backup.locks import VERIFICATION, held_locks, lock_now, wait_for_lock
 from gitmesh.host.backup.state import RUN, SCRATCH, BackupTask, TaskFailure
+from gitmesh.host.data.joint_cutover import is_starting
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUP_UNITS, BusyError
 from gitmesh.host.node.programs import ContainerError, last_line, run, runs_release_job, unit_state
@@ -94,6 +96,8 @@ class BackupWorker:
         while True:
             with ExitStack() as locks:
                 with without_pulls(self._node):
+                    if self._is_group_starting():
+                        return  # a later pull starts another worker
                     # In this order, no task can finish after the state of a free set was read.
                     held, jobs = held_locks(root), self._load_jobs()
                     for former in set(root.entries(SCRATCH)) - held - {each.identity for each in jobs}:
@@ -109,6 +113,11 @@ class BackupWorker:
                     except BusyError:  # `gitmesh backup run` was faster
                         continue
                 self._run(job, task)
+
+    def _is_group_starting(self) -> bool:
+        histories = self._node.state.run_histories()
+        healthy = [id_ for id_, each in histories.items() if each.stands.state is AssignmentHealth.WORKS]
+        return is_starting(self._node.root, healthy, self._now())
 
     def run_now(self, name: str, *, verify: bool) -> tuple[BackupStatus, TaskFailure | None]:
         """Take a restore point of the set `name`, and return its status and any failure."""

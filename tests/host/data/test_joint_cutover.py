@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock, create_autospec
 
 import pytest
 
@@ -13,6 +14,9 @@ from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.joint_cutover import await_group, is_starting, next_step
 from gitmesh.host.data.journal import TransferJournal, begin_journal
+from gitmesh.host.node.state import StateStore
+from gitmesh.host.pull.backup_worker import BackupWorker
+from gitmesh.host.pull.local_node import LocalNode
 
 OLD, NEW, FOLLOWER = "delphi", "sparta", "athens"
 NOW = 10_000
@@ -72,3 +76,15 @@ def test_unhealthy_arrival_delays_backups_only_for_a_while(root: RootDir) -> Non
     assert is_starting(root, (), NOW + 30)
     assert not is_starting(root, [f"gitea@{NEW}"], NOW + 30)
     assert not is_starting(root, (), NOW + 3600)
+
+
+@pytest.mark.parametrize(("age", "continues"), [(30, False), (3600, True)])
+def test_running_backup_worker_yields_to_an_arrival(
+    root: RootDir, monkeypatch: pytest.MonkeyPatch, age: int, continues: bool
+) -> None:
+    await_group(root, NEW, member(root, "gitea", Phase.STAGED), Phase.COMMITTED, NOW)
+    member(root, "gitea", Phase.DONE)
+    load_jobs = Mock(return_value=[])
+    monkeypatch.setattr(BackupWorker, "_load_jobs", load_jobs)
+    BackupWorker(create_autospec(LocalNode, root=root, state=StateStore(root), now=NOW + age)).run_due()
+    assert load_jobs.called == continues
