@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -135,7 +135,7 @@ class Sealer(Struct, frozen=True):
         return index if index is not None and index.epoch == self.approved_secrets.vault.epoch else None
 
     def _seal_for_node(
-        self, node: str, slice_: Slice, secrets: Iterable[str], last: _LastSealedFiles
+        self, node: str, slice_: Slice, secrets: Collection[str], last: _LastSealedFiles
     ) -> dict[str, bytes] | None:
         """Return a node's sealed values and index, reusing unchanged files.
 
@@ -186,7 +186,8 @@ class Sealer(Struct, frozen=True):
                 key = self.update.contents.keys.get(secret) if own else None
                 made = self._creation_time(secret)
                 index[secret] = build_index_entry(state.rotation_state, state.by, since, key, made)
-        if files or last.index is not None:
+        # A node without secrets would otherwise keep rejecting the index of an earlier vault.
+        if files or last.index is not None or (published and not secrets):
             files |= self._next_index(node, index, last)
         return files
 

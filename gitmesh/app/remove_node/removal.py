@@ -148,7 +148,7 @@ class Removal(Struct, frozen=True):
         return after.with_files({self._file.path: self._file.drop("successor").blob})
 
     def with_seats_moved(self) -> Checkout:
-        """Return the mesh with the vault and the controller on the new node, and no unused git host."""
+        """Return the mesh with the vault and the controller on the new node."""
         after = self.checkout
         if VAULT in self.roles:
             after = take_seat(after, VAULT, self.new).after()
@@ -158,13 +158,13 @@ class Removal(Struct, frozen=True):
                 for name in after.record.of(holder.id).places:
                     draft.add("fresh", name)
             after = draft.after()
-        if GIT not in self.roles and (holder := find_holder(after, GIT)) and holder.node == self.old:
-            after = after.with_files({holder.at.file: None})
         return after
 
-    def without_merged_servers(self) -> Checkout:
-        """Return the mesh in which the new node's servers have the seats and choices of the `merged` ones."""
+    def without_unused_servers(self) -> Checkout:
+        """Return the mesh without a git host that a forge has replaced, and without the `merged` servers."""
         after = self.checkout
+        if GIT not in self.roles and (holder := find_holder(after, GIT)) and holder.node == self.old:
+            after = after.with_files({holder.at.file: None})
         for id_ in self.merged:
             server, target = after.mesh.assignments[id_], self.target_of(id_)
             draft, _ = open_assignment(after, target)

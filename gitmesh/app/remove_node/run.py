@@ -184,11 +184,8 @@ class NodeRemoval(Struct, kw_only=True):
 
     def _write_retirement(self) -> None:
         checkout = open_mesh(self.clone.folder).fetched()
-        write_mesh(checkout, Removal(checkout, self.old, "").with_seats_moved())
-        removal = Removal(
-            open_mesh(self.clone.folder), self.old, checkout.mesh.nodes[self.old].successor or ""
-        )
-        write_mesh(removal.checkout, removal.without_merged_servers())
+        removal = Removal(checkout, self.old, checkout.mesh.nodes[self.old].successor or "")
+        write_mesh(checkout, removal.without_unused_servers())
         edit = retire_node(open_mesh(self.clone.folder), self.old)
         write_changes(edit.checkout, edit.final_changes())
         if (machine := OldMachine(removal)).needs_tunnel:

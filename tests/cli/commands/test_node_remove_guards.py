@@ -239,3 +239,17 @@ def test_revoking_the_controller_asks_without_a_forge(world: World, monkeypatch:
     monkeypatch.setattr("gitmesh.cli.commands.node.is_interactive", lambda: True)
     assert CliRunner().invoke(cli, ["node", "revoke", OLD, f"--repo={world.mesh}"], "n\n").exit_code == 1
     assert not git(world.mesh, "status", "--porcelain")
+
+
+@pytest.mark.system
+def test_new_vault_replaces_the_index_of_a_node_without_secrets(world: World) -> None:
+    world.write(f"assignments/{OLD}/postgres.yaml", "{}\n")
+    assert deploys(world)
+    world.pull(OLD)
+    (world.mesh / f"assignments/{OLD}/postgres.yaml").unlink()
+    assert deploys(world)
+    write_roles(world)
+    recover_store(world.root(NEW), next(world.root(OLD).rglob("recovery.age")), None, None)
+    assert deploys(world)
+    world.pull(NEW)
+    assert not world.pull(OLD).failed
