@@ -9,9 +9,14 @@ from gitmesh.app.nodes.access import HERE, route_in, ssh_settings
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.nodes.ssh import SshError
 from gitmesh.app.recover.old_nodes import find_node
+from gitmesh.app.recover.roles import CONTROLLER, VAULT
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.host.node.installation import NODE_FILE
+from gitmesh.host.node.installation import CONTROLLER_KEY, NODE_FILE
+from gitmesh.vault.paths import KEYS
+
+_ROLE_KEYS = {VAULT: KEYS, CONTROLLER: CONTROLLER_KEY}
+"""`gitmesh leave` keeps these. Once replaced, they must not return if the machine joins again."""
 
 
 class OldMachine(Struct, frozen=True):
@@ -47,9 +52,12 @@ class OldMachine(Struct, frozen=True):
             check = f"test ! -e /{NODE_FILE} || {{ echo 'this address leads to another node'; exit 1; }}"
             ShellStep(route_in(checkout, removal.old), check).run()
         else:
-            leave = "gitmesh leave --yes" + " --keep-tunnel" * self.needs_tunnel
+            moved = removal.at_start().roles
+            lines = [f"rm -rf /{path}" for seat, path in _ROLE_KEYS.items() if seat in moved]
+            lines.append("gitmesh leave --yes" + " --keep-tunnel" * self.needs_tunnel)
             run_steps(
-                [ShellStep(route, leave, purpose=f"Uninstall {removal.old}, keeping its data.")], on_step
+                [ShellStep(route, "\n".join(lines), purpose=f"Uninstall {removal.old}, keeping its data.")],
+                on_step,
             )
         git_output(checkout.folder, "config", "--local", self._setting, "true")
 

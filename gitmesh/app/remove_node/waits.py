@@ -19,9 +19,11 @@ from gitmesh.app.nodes.sync_rounds import Goal, Round
 from gitmesh.app.nodes.waker import START_DEPLOY
 from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
+from gitmesh.trust.documents import MOVED_REF
 
 _PATIENCE_SECONDS = 150
 """Services report failures until their providers' nodes have pulled too."""
@@ -37,6 +39,8 @@ class RemovalWaits(Struct, frozen=True):
     on_waiting: Callable[[str], None]
 
     def require_approval(self) -> None:
+        if OperatorClone(self.folder).git("ls-remote", "origin", MOVED_REF):
+            return  # an interrupted run froze origin after this check, and a frozen origin has no status
         if any(each.reason is Reason.AWAITS_APPROVAL for each in status_reader(self.folder)().conditions):
             expected = "its alarm is expected, because the next run publishes the approval"
             raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, f"{_APPROVE} --wait 0", expected)

@@ -70,7 +70,7 @@ def moved_origin_error(repository: Path, marker: str) -> CommandError:
     url = git_output(repository, "log", "-1", "--format=%s", marker) or "URL"
     return CommandError(
         "this clone's origin is frozen, because the mesh has moved\n"
-        "once `gitmesh forge setup` has copied the repository, update this clone",
+        "repeat `gitmesh forge setup` or `gitmesh node remove` if it was interrupted; then update this clone",
         f"git remote set-url origin {shlex.quote(url)} && git pull",
     )
 

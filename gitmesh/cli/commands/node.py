@@ -392,6 +392,12 @@ def revoke(name: str, yes: bool, repo: Path | None, form: str) -> None:
         if on_forge and edit.changes:
             first = "close the pull request, then run on main:" if is_proposing() else "run: git stash &&"
             click.echo(f"to undo this before it is merged, {first} gitmesh forge setup", err=True)
+        elif name == deployed_controller(edit.checkout.record):
+            click.echo(
+                f"to undo this after a deploy, revert the commit, add 1 to `epoch` in nodes/{name}.yaml,\n"
+                f"  deploy that, and run on {name}: sudo gitmesh pull",
+                err=True,
+            )
 
 
 def _confirm_stopping_deployments(name: str, *, on_forge: bool, yes: bool) -> None:

@@ -26,12 +26,15 @@ from gitmesh.app.remove_node.commits import OperatorNeededError, write_mesh
 from gitmesh.app.vault import read_vault_status, recover_store
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.cli.main import cli
 from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin
 from gitmesh.core.model.transfer import TransferPhase
+from gitmesh.repo.git.transport import Access
 from gitmesh.trust.documents import VaultRole
 from gitmesh.vault.keys import ensure_vault_keys
+from gitmesh.vault.paths import KEYS
 from tests.cli.commands.test_node_remove import NEW, OLD, removal
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git
@@ -253,3 +256,25 @@ def test_new_vault_replaces_the_index_of_a_node_without_secrets(world: World) ->
     assert deploys(world)
     world.pull(NEW)
     assert not world.pull(OLD).failed
+
+
+def test_takeover_resumes_after_origin_was_frozen(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_roles(world)
+    world.commit_push()
+    with scratch_repo() as cache:
+        History(cache, Access()).freeze(world.origin, (world.folder / "new.git").as_uri(), world.now)
+    monkeypatch.setattr(role_move.RoleMove, "take_over", Mock(side_effect=CommandError("taking over")))
+    with pytest.raises(CommandError, match="taking over"):
+        replace(command(world), waits=waits.RemovalWaits(world.mesh, 1, print)).run()
+
+
+def test_uninstall_deletes_only_replaced_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_roles(world)
+    assert deploys(world)
+    monkeypatch.setattr(ShellStep, "run", Mock(return_value=""))
+    monkeypatch.setattr(old_machine, "route_in", Mock())
+    monkeypatch.setattr(old_machine, "find_node", Mock())
+    steps: list[ShellStep] = []
+    for _ in range(2):
+        old_machine.OldMachine(removal(world)).uninstall(steps.append)
+    assert [each.script.splitlines() for each in steps] == [[f"rm -rf /{KEYS}", "gitmesh leave --yes"]]
