@@ -31,7 +31,7 @@ from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
 from gitmesh.trust.document_bytes import read_slice, unsigned_bytes
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
-from tests.template import TEMPLATE
+from tests.template import TEMPLATE, fit_modules_to_release
 from tests.trust.confirms import seal_confirms
 
 NOW = 1_800_000_000
@@ -119,6 +119,8 @@ class World:
         """Set one value in a YAML file of the clone, as `gitmesh set` would."""
         file = self.mesh / path
         file.write_bytes(put(file.read_bytes(), keys, value))
+        if (path, keys) == ("mesh.yaml", ["gitmesh"]):
+            fit_modules_to_release(self.mesh)
 
     def enrol(self, node: str) -> None:
         """Generate the node's keys, and write the public keys to the clone."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from gitmesh.core.contract.patterns import pattern_problem
@@ -146,3 +148,15 @@ def test_row_50_moving_the_vault_is_refused_with_instructions() -> None:
     assert refusal.code is Code.SEAT_BREAK_GLASS
     assert "mesh-vault" in refusal.message and "vault@delphi" in refusal.message
     assert any((each.command or "") == "gitmesh explain seat-break-glass" for each in refusal.answers)
+
+
+def test_regaining_dropped_capabilities_is_planned() -> None:
+    files = mesh_files(HERE / "refused/grant-missing--a-capability")
+    files["mesh.yaml"] = re.sub(rb"(?m)^gitmesh:.*\n", b"", files["mesh.yaml"]) + b"gitmesh: 0.4.0\n"
+    path, versions = "modules/app/module.yaml", []
+    for line in (b"keep-capabilities: []", b""):
+        module = files[path].replace(b"capabilities: [NET_ADMIN]", line)
+        versions.append(build_declarations(resolved({**files, path: module})))
+    before, after = versions
+    (planned,) = (each for node in before for each in plan_node(before[node], after[node]))
+    assert [(step.verb, step.why) for step in planned.steps] == [(Verb.RECREATE, ("keep-capabilities",))]

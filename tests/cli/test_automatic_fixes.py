@@ -21,6 +21,7 @@ from tests.cases.support import HERE, REFUSED, mesh_files, record_of
 from tests.cli.commands.test_edits_after_rename import deploy
 from tests.cli.mesh_setup import apply_edit, gitmesh
 from tests.real import PROJECT
+from tests.template import fit_modules_to_release
 from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.rule("B10")]
@@ -179,6 +180,7 @@ def test_deployed_directory_wins_path_conflict(mesh):
 )
 def test_repinning_reports_whether_data_moves(mesh, release, note):
     (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace(__version__, release))
+    fit_modules_to_release(mesh)
     gitmesh("assign", "postgres", "delphi")
     assert note in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
 

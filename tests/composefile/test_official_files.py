@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.catalogue.bundled import readable_by
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
@@ -89,7 +90,7 @@ def test_workdir_is_refused_in_an_older_format():
         "mesh.yaml": mesh.files["mesh.yaml"].replace(__version__.encode(), b"0.2.0"),
         path: mesh.files[path].replace(b"\n    image:", b"\n    workdir: /data\n    image:"),
     }
-    refusals = mesh.with_files(files).resolve()[1]
+    refusals = mesh.with_files(readable_by(files, files)).resolve()[1]
     assert ("release-needed", "redis.redis") in {(each.code.value, each.subject) for each in refusals}
 
 

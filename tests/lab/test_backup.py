@@ -45,6 +45,7 @@ containers:
       PGUSER: '${rows:user}'
       PGDATABASE: '${rows:database}'
     user: '999:999'
+    keep-capabilities: []
     files:
       /password: '${rows:password}'
       /more: '${more:host} ${more:port} ${more:database} ${more:user} ${more:password}'
@@ -187,6 +188,8 @@ def test_disposable_container_reaches_the_data_of_a_stopped_service(house: LabMe
     house.sh("gitmesh stop notes --sync")
     house.sh(f"echo 'SELECT 6 * 7' | gitmesh exec notes --new -- sh -c '{script}' && exit 1 || test $? = 7")
     assert athens.shell(f"cat {DATA}/answer; stat -c %u {DATA}/answer").split() == ["42", "999"]
+    assert house.sh("gitmesh exec notes --new -- grep CapBnd /proc/self/status").split()[1] == "0" * 16
+    house.sh("gitmesh exec notes --new --user 0 -- chown 999:999 /data/answer")
     assert ".exec-" not in athens.shell("podman ps --all; find /run/gitmesh /var/lib/gitmesh", check=False)
 
     athens.shell(f"mv {DATA} {DATA}.aside; mkdir -m 777 {DATA}")  # like a disk that is not mounted

@@ -26,6 +26,7 @@ gitmesh init hellas --name hellas --domain example.org --forge bare --origin {OR
     --node delphi --address {MESH}.13
 cd hellas && git init --object-format=sha1 -b main && git remote add origin {ORIGIN}
 sed -i "s/^gitmesh: .*/gitmesh: '0.2.0'/; /^check-images:/d" mesh.yaml
+sed -i /keep-capabilities:/d modules/*/module.yaml
 gitmesh genesis
 gitmesh node add delphi --on .
 gitmesh assign gitmesh-git delphi --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh

@@ -24,6 +24,7 @@ containers:
     versions: {from: '13.2', to: '13'}
     upgrade: {minor: automatic}
     user: '472:472'
+    keep-capabilities: []
     env:
       GF_SERVER_ROOT_URL: '${web:url}'
       GF_DATABASE_TYPE: postgres

@@ -34,6 +34,7 @@ containers:
     versions: {from: '3.1', to: '3.1'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     after: [database, redis]
     env:
       DB_HOSTNAME: database
@@ -108,6 +109,7 @@ containers:
     image: ghcr.io/immich-app/postgres:14-vectorchord0.4.3-pgvectors0.2.0
     versions: {from: '14', to: '14'}
     user: '999:999'
+    keep-capabilities: []
     shm: 128m
     stop: {within: 120s}
     env:
@@ -124,6 +126,7 @@ containers:
     image: docker.io/library/redis:8.2.11
     versions: {from: '8.2', to: '8'}
     user: '999:999'
+    keep-capabilities: []
     command: [redis-server, /etc/redis.conf]
     files:
       /etc/redis.conf: |

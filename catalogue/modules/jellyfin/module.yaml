@@ -21,6 +21,7 @@ containers:
     versions: {from: '10.11', to: '10.11'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [/opt/mesh/start]
     env:
       JELLYFIN_PublishedServerUrl: '${web:url}'

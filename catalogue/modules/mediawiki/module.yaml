@@ -19,6 +19,7 @@ containers:
     versions: {from: '1.43', to: '1.43'}
     upgrade: {minor: confirmed}
     user: '33:33'
+    keep-capabilities: []
     env:
       MW_CONFIG_FILE: /opt/mesh/LocalSettings.php
       SITE_URL: '${web:url}'

@@ -26,6 +26,7 @@ containers:
     versions: {from: '2.40', to: '2.40'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [tini, --, /opt/mesh/start]
     # n8n gives running workflows 30 seconds to finish.
     stop: {within: 40s}

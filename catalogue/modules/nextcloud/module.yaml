@@ -27,6 +27,7 @@ containers:
     versions: {from: '34', to: '34'}
     upgrade: {patch: automatic}
     user: '33:33'
+    keep-capabilities: []
     env:
       # The image reads POSTGRES_* only at installation. NC_* overrides config.php, so rotated logins take effect.
       NC_dbhost: '${database:host}:${database:port}'

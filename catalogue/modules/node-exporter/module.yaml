@@ -10,6 +10,7 @@ containers:
     image: quay.io/prometheus/node-exporter:v1.12.1
     versions: {from: '1.12', to: '1'}
     user: '65534:65534'
+    keep-capabilities: []
     # Without privileges, most other collectors would describe the container instead of the node.
     command:
       - --collector.disable-defaults

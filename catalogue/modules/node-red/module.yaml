@@ -20,6 +20,7 @@ containers:
     image: docker.io/nodered/node-red:5.0.4
     versions: {from: '5', to: '5'}
     user: '1000:1000'
+    keep-capabilities: []
     command: [--settings, /opt/mesh/settings.js]
     env:
       TZ: '${facts:timezone}'

@@ -90,6 +90,7 @@ containers:
     image: docker.io/library/redis:8.2.11
     versions: {from: '8.2', to: '8'}
     user: '999:999'
+    keep-capabilities: []
     command: [redis-server, /etc/redis.conf]
     files:
       /etc/redis.conf: |

@@ -19,6 +19,7 @@ containers:
     versions: {from: '9.18', to: '9'}
     upgrade: {minor: automatic}
     user: '5050:0'
+    keep-capabilities: [NET_BIND_SERVICE]  # a file capability of the image's Python
     env:
       PGADMIN_LISTEN_ADDRESS: 0.0.0.0
       PGADMIN_LISTEN_PORT: '8080'

@@ -14,6 +14,7 @@ containers:
     versions: {from: '3.13', to: '3'}
     upgrade: {major: automatic}
     user: '65534:65534'
+    keep-capabilities: []
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus

@@ -20,6 +20,7 @@ containers:
     image: ghcr.io/kozea/radicale:3.9.4
     versions: {from: '3.9', to: '3'}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [sh, -c]
     command: ['set-password admin < /run/secrets/admin && exec /app/bin/python /app/bin/radicale']
     files:

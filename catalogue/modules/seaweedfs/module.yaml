@@ -12,6 +12,7 @@ containers:
     versions: {from: '4.44', to: '4'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [/opt/mesh/start]
     command: [-dir=/data, -filer.localSocket=/data/admin.sock, -s3.port=8333]
     stop: {within: 60s}

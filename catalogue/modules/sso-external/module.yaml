@@ -25,6 +25,7 @@ containers:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
     versions: {from: '7.15', to: '7'}
     user: '65532:65532'
+    keep-capabilities: []
     after: [sessions]
     # The job's wget leaves a zombie process after each HTTPS request. A shell reaps them, and oauth2-proxy does not.
     entrypoint: [sh, -c]
@@ -75,6 +76,7 @@ containers:
     image: docker.io/library/redis:8.2.11
     versions: {from: '8.2', to: '8'}
     user: '999:999'
+    keep-capabilities: []
     command: [redis-server, /etc/redis.conf]
     files:
       /etc/redis.conf: |

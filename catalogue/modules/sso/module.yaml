@@ -23,6 +23,7 @@ containers:
     versions: {from: '1.27', to: '1.27'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [/opt/mesh/start]
     files:
       /opt/mesh/start: {from: start.sh, mode: '0555'}
@@ -101,6 +102,7 @@ containers:
     versions: {from: '2.11', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: [NET_BIND_SERVICE]  # a file capability of the image's caddy
     after: [provider]
     command: [caddy, run, --config, /etc/caddy/Caddyfile]
     files:
@@ -113,6 +115,7 @@ containers:
     image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.6-alpine
     versions: {from: '7.15', to: '7'}
     user: '65532:65532'
+    keep-capabilities: []
     command: [--config=/etc/oauth2-proxy.toml]
     files:
       /etc/oauth2-proxy.toml:

@@ -28,6 +28,7 @@ containers:
     versions: {from: '1.163', to: '1'}
     upgrade: {minor: automatic}
     user: '991:991'
+    keep-capabilities: []
     env:
       SYNAPSE_CONFIG_PATH: /etc/synapse/homeserver.yaml
     image-paths: [/etc/ssl/certs]

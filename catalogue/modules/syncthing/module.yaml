@@ -24,6 +24,7 @@ containers:
     versions: {from: '2', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [/opt/mesh/start]
     files:
       /opt/mesh/start: {from: start.sh, mode: '0555'}

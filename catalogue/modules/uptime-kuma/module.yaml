@@ -20,6 +20,7 @@ containers:
     versions: {from: '2.5', to: '2.5'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: [SETGID, SETUID]  # it starts its DNS cache with sudo
     command: [/opt/mesh/start]
     files:
       /opt/mesh/start: {from: start.sh, mode: '0555'}

@@ -17,6 +17,7 @@ containers:
     versions: {from: '7.1', to: '7'}
     upgrade: {minor: automatic}
     user: '33:33'
+    keep-capabilities: []
     env:
       WORDPRESS_DB_HOST: '${database:host}:${database:port}'
       WORDPRESS_DB_NAME: '${database:database}'

@@ -67,10 +67,10 @@ def exec_in_copy(
         if filled is None or not has_systemd(root):
             raise CommandError(f"{id_} has never been started on this node", f"gitmesh status {id_}")
         chosen = select_container(id_, filled.spec.containers, container)
-        user = user or filled.containers[chosen].spec.user
+        run_as = user or filled.containers[chosen].spec.user
         try:
-            with disposable_container(files, applied, filled, chosen) as arguments:
-                return run_in_new_container(arguments, command, user, terminal=terminal)
+            with disposable_container(files, applied, filled, chosen, user) as arguments:
+                return run_in_new_container(arguments, command, run_as, terminal=terminal)
         except ContainerError as error:
             raise CommandError(str(error), f"gitmesh status {id_}") from None
 

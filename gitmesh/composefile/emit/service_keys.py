@@ -358,7 +358,8 @@ UNSUPPORTED_KEYS: Mapping[str, str] = {
         ("post_start", "pre_stop"),
         "lifecycle hooks are not supported; define a job that runs `in` the container",
     ),
-    **dict.fromkeys(("cap_drop", "security_opt"), "containers run with the engine's default confinement"),
+    "cap_drop": "to drop capabilities, set `keep-capabilities` in the module",
+    "security_opt": "containers run with the engine's default confinement",
     **dict.fromkeys(("annotations", "label_file"), "a module's containers have no labels"),
     "init": (
         "no init process is added; if the container leaves zombie processes, start its entrypoint with an "

@@ -81,6 +81,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "network": FIRST_RELEASE,
         "pid": FIRST_RELEASE,
         "capabilities": FIRST_RELEASE,
+        "keep-capabilities": V0_4,
         "privileged": FIRST_RELEASE,
         "within": FIRST_RELEASE,
     },

@@ -216,7 +216,7 @@ class Container(Struct, frozen=True):
     """A container as defined in its module, with `like` already merged.
 
     `plain` holds the keys that allow no references and are passed on unchanged: user, after, shm, tmpfs,
-    stop, limits, reload, rollback, network, pid, capabilities and privileged.
+    stop, limits, reload, rollback, network, pid, capabilities, keep-capabilities and privileged.
     """
 
     name: str

@@ -38,7 +38,7 @@ _INIT = "usr/libexec/podman/catatonit"
 
 @contextmanager
 def disposable_container(
-    root: RootDir, declaration: Declaration, filled: FilledAssignment, name: str
+    root: RootDir, declaration: Declaration, filled: FilledAssignment, name: str, user: str | None
 ) -> Iterator[list[str]]:
     """Yield the options and image for `podman run`, then remove the container. Raises `ContainerError`."""
     owner = MeshOwner(declaration.mesh, declaration.name, expectations(declaration))
@@ -51,13 +51,15 @@ def disposable_container(
     networks, volume = (owner.unit(filled.id),), partial(volume_name, owner, filled.id)
     service = build_run_options(filled.id, unit, container, networks, volume)
     has_init = (root.path / _INIT).exists() and container.spec.plain.get("pid") != "host"
+    # An operator who selects root, for example to repair file owners, needs the default capabilities.
+    omitted = (*_SERVICE_OPTIONS, "cap-drop") if user else _SERVICE_OPTIONS
     options = [
         ("name", owner.unit(filled.id, unit)),  # a backup pauses the containers with this prefix
         ("label", f"{DISPOSABLE_LABEL}={filled.id}"),
         ("log-driver", "none"),  # the output may be a dump or a secret
         ("init", str(has_init)),
         *owner.labels(filled.id),
-        *(each for each in service.options if each[0] not in _SERVICE_OPTIONS),
+        *(each for each in service.options if each[0] not in omitted),
     ]
     for number in (signal.SIGHUP, signal.SIGTERM):  # also clean up after a lost connection
         signal.signal(number, lambda received, _: sys.exit(128 + received))

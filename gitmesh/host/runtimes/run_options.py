@@ -29,6 +29,11 @@ _DOCKER_SYSCTLS = ("net.ipv4.ip_unprivileged_port_start=0", "net.ipv4.ping_group
 
 The range ends at 65534 because a node that is itself a container has no higher group ID.
 """
+_DEFAULT_CAPABILITIES = frozenset((
+    "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE",
+    "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
+))  # fmt: skip
+"""Docker's defaults. Distributions configure podman with a subset of them."""
 
 
 class PodmanOptions(Struct, frozen=True):
@@ -176,8 +181,22 @@ def _passthrough_options(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]
         yield "pid", "host"
     for capability in plain.get("capabilities", ()):
         yield "cap-add", capability
+    if dropped := _dropped_capabilities(plain):
+        yield "cap-drop", ",".join(dropped)
     if plain.get("privileged"):
         yield "privileged", "true"
+
+
+def _dropped_capabilities(plain: Mapping[str, Json]) -> list[str]:
+    """Return what `keep-capabilities` drops. podman refuses to both add and drop a capability."""
+    kept = plain.get("keep-capabilities")
+    added = {each.removeprefix("CAP_") for each in plain.get("capabilities", ())}
+    if kept is None or "ALL" in added or plain.get("privileged"):
+        return []
+    if not kept:
+        return ["ALL"]
+    # Dropping all and adding the kept ones would give them to a non-root user, without a grant.
+    return sorted(_DEFAULT_CAPABILITIES.difference(kept, added))
 
 
 def _format_size(size: Json) -> str:

@@ -28,6 +28,7 @@ containers:
     versions: {from: '1.25', to: '28'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     entrypoint: [/usr/bin/dumb-init, --, /opt/mesh/entrypoint]
     env:
       GITEA_APP_INI: /etc/gitea/app.ini

@@ -12,6 +12,7 @@ containers:
     # `MARIADB_AUTO_UPGRADE` migrates the system tables before the server listens. Older versions cannot read them afterwards.
     upgrade: {minor: confirmed}
     user: '999:999'
+    keep-capabilities: []
     stop: {within: 120s}
     env:
       MARIADB_ROOT_PASSWORD_FILE: {file: '${root:value}'}

@@ -15,6 +15,7 @@ containers:
     versions: {from: '2.3', to: '2'}
     upgrade: {minor: automatic}
     user: '65534:65534'
+    keep-capabilities: []
     env:
       LISTEN_ADDR: 0.0.0.0:8080
       BASE_URL: '${web:url}'

@@ -15,6 +15,7 @@ containers:
     # PostgreSQL cannot read data from another major version.
     upgrade: {major: manual}
     user: '999:999'
+    keep-capabilities: []
     command: [postgres, -c, max_connections=300]
     shm: 128m
     stop: {within: 120s}

@@ -10,6 +10,7 @@ containers:
     versions: {from: '8.2', to: '8'}
     upgrade: {minor: automatic}
     user: '999:999'
+    keep-capabilities: []
     command: [redis-server, --dir, /data, --aclfile, /data/users.acl, --appendonly, 'yes']
     mounts:
       /data: data

@@ -14,6 +14,7 @@ containers:
     versions: {from: '2.20', to: '2'}
     upgrade: {minor: automatic, version: '2.20'}
     user: '1001:1001'
+    keep-capabilities: []
     env:
       # Migrating an empty database creates `admin` with a default password, and init jobs do not run after a crash.
       # Only the first-start job, which replaces that password, may therefore run migrations.

@@ -18,6 +18,7 @@ containers:
     versions: {from: '1.37', to: '1'}
     upgrade: {minor: automatic}
     user: '1000:1000'
+    keep-capabilities: []
     env:
       ROCKET_PORT: '8080'
       DOMAIN: '${web:url}'

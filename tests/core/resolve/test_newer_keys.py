@@ -36,3 +36,9 @@ def test_table_entry_is_enough_to_protect_older_nodes(monkeypatch):
     monkeypatch.setitem(KEY_RELEASES[KeyScope.CONTAINER], "shm", V0_4)
     assert refusals("shm: 64M", V0_3) == {Code.RELEASE_NEEDED}
     assert refusals("shm: 64M", V0_4) == set()
+
+
+@pytest.mark.parametrize("job", ["", "user: '1'\njobs:\n  tidy:\n    at: daily\n    like: tool\n    "])
+def test_dropping_capabilities_needs_its_release_but_no_grant(job):
+    assert refusals(f"{job}keep-capabilities: []", V0_3) == {Code.RELEASE_NEEDED}
+    assert refusals(f"{job}keep-capabilities: [SETUID]", V0_4) == set()
