@@ -52,14 +52,24 @@ class OldMachine(Struct, frozen=True):
             check = f"test ! -e /{NODE_FILE} || {{ echo 'this address leads to another node'; exit 1; }}"
             ShellStep(route_in(checkout, removal.old), check).run()
         else:
-            moved = removal.at_start().roles
-            lines = [f"rm -rf /{path}" for seat, path in _ROLE_KEYS.items() if seat in moved]
-            lines.append("gitmesh leave --yes" + " --keep-tunnel" * self.needs_tunnel)
+            lines = [*self._key_removals, "gitmesh leave --yes" + " --keep-tunnel" * self.needs_tunnel]
             run_steps(
                 [ShellStep(route, "\n".join(lines), purpose=f"Uninstall {removal.old}, keeping its data.")],
                 on_step,
             )
         git_output(checkout.folder, "config", "--local", self._setting, "true")
+
+    @property
+    def manual_uninstall(self) -> str:
+        """Return the command that an operator runs on the machine if `uninstall` fails."""
+        # `leave` comes first because it asks, and the old host name may now lead to the new node.
+        commands = " && ".join(f"sudo {each}" for each in ("gitmesh leave", *self._key_removals))
+        return f"{commands}  # on {self.removal.old}"
+
+    @property
+    def _key_removals(self) -> list[str]:
+        moved = self.removal.at_start().roles
+        return [f"rm -rf /{path}" for seat, path in _ROLE_KEYS.items() if seat in moved]
 
     @property
     def _setting(self) -> str:

@@ -13,6 +13,7 @@ from gitmesh.app.nodes.install import parse_facts
 from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.recover.roles import CONTROLLER, GIT, find_holder
+from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.declare.relay_spec import ssh_relays
@@ -55,6 +56,11 @@ def preview_removal(removal: Removal) -> RemovalPreview:
         services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
     )
     preview.public += dns_changes(removal)
+    if not removal.node.retired and OldMachine(removal).needs_tunnel:
+        preview.warnings.append(
+            f"you reach {removal.old} only through WireGuard, "
+            "so it is uninstalled before its retirement is merged or approved"
+        )
     if not (removal.new and (removal.services or removal.roles or removal.merged)):
         return preview
     preview.conflicts += _node_conflicts(removal)

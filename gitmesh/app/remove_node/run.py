@@ -85,7 +85,7 @@ class NodeRemoval(Struct, kw_only=True):
         if not (removal := self._read()).node.retired:
             self.waits.running(removal.affected, self.old)
             self._require_dns(removal)
-            publish_stage(self.clone, f"Retire {self.old}", self._write_retirement)
+            publish_stage(self.clone, f"Retire {self.old}", lambda: self._retire(removal))
         self._shut_down(self._read())
 
     def cancel(self) -> None:
@@ -188,6 +188,10 @@ class NodeRemoval(Struct, kw_only=True):
         write_mesh(checkout, removal.without_unused_servers())
         edit = retire_node(open_mesh(self.clone.folder), self.old)
         write_changes(edit.checkout, edit.final_changes())
+
+    def _retire(self, removal: Removal) -> None:
+        """Write the retirement of a node whose roles already run elsewhere, so its keys can be deleted."""
+        self._write_retirement()
         if (machine := OldMachine(removal)).needs_tunnel:
             with suppress(SshError):  # an offline node can retire too, and the last stage reports it
                 machine.uninstall(self.on_step)
@@ -203,7 +207,7 @@ class NodeRemoval(Struct, kw_only=True):
             raise CommandError(
                 f"{self.old} is retired, but may still start services at boot: {error.message}\n"
                 "the only remaining step is to uninstall it, unless that is already done",
-                f"sudo gitmesh leave  # on {self.old}",
+                OldMachine(removal).manual_uninstall,
             ) from None
         self._announce("Wait for the secrets to rotate.")
         self._settle()

@@ -6,7 +6,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, PropertyMock
 
 import pytest
 from click.testing import CliRunner
@@ -278,3 +278,29 @@ def test_uninstall_deletes_only_replaced_keys(world: World, monkeypatch: pytest.
     for _ in range(2):
         old_machine.OldMachine(removal(world)).uninstall(steps.append)
     assert [each.script.splitlines() for each in steps] == [[f"rm -rf /{KEYS}", "gitmesh leave --yes"]]
+
+
+def test_roles_commit_never_uninstalls(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The route depends on a DNS lookup, so it can change between two checks.
+    monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", PropertyMock(side_effect=[False, True]))
+    monkeypatch.setattr(old_machine.OldMachine, "uninstall", uninstall := Mock())
+    monkeypatch.setattr(role_move.RoleMove, "write", lambda _: write_roles(world))
+    command(world)._publish_roles(removal(world))
+    assert removal(world).node.retired
+    uninstall.assert_not_called()
+
+
+def test_manual_uninstall_also_deletes_replaced_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_roles(world)
+    assert deploys(world)
+    monkeypatch.setattr(old_machine.OldMachine, "uninstall", Mock(side_effect=CommandError("offline")))
+    with pytest.raises(CommandError) as caught:
+        command(world)._shut_down(removal(world))
+    assert f"sudo gitmesh leave && sudo rm -rf /{KEYS}" in str(caught.value.command)
+
+
+def test_early_uninstall_is_announced(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    removing = replace(command(world), old="athens")
+    assert not removing.preview().warnings
+    monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", True)
+    assert removing.preview().warnings
