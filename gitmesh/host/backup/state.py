@@ -61,6 +61,8 @@ class SetState(Struct, kw_only=True):
     verified_point: str = ""
     verify_cursor: int = 0
     """Where the next partial verification continues reading the repository."""
+    restore_notes: tuple[str, ...] = ()
+    """The manual steps that a restore would need, according to the last verification."""
     omitted: dict[str, str] = field(default_factory=dict)
     """What the last dumps could not preserve, by `REQUIREMENT.NAME`."""
     failures: dict[str, TaskFailure] = field(default_factory=dict)

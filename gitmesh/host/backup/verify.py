@@ -21,7 +21,7 @@ from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, lit
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.data.drivers.database import Database, Restored
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
-from gitmesh.host.data.drivers.postgres_load import TRUST_SUFFIX
+from gitmesh.host.data.drivers.postgres_load import TRUST_SUFFIX, Psql
 from gitmesh.host.data.executor import run_local
 from gitmesh.host.node.disks import has_free_space
 from gitmesh.host.node.programs import last_line, podman, run
@@ -46,6 +46,8 @@ class PointVerification(Struct, frozen=True):
 
     restored: bool
     cursor: int
+    need_trust: tuple[str, ...] = ()
+    """The databases whose dumps only a superuser can load."""
 
 
 def verify_point(
@@ -76,6 +78,7 @@ def verify_point(
     cursor = check_subset([repository, *others], budget - cost if restored else budget, cursor)
 
     fetched = _check_files(repository, point, scratch) if restored else {}
+    need_trust = []
     for name, dump in manifest.databases.items():
         copies = _LOADED_SIZE_FACTOR if name in fetched else _LOADED_SIZE_FACTOR + 1
         if fetch_image is None or spare_bytes(scratch) < copies * dump_sizes[name]:
@@ -85,9 +88,17 @@ def verify_point(
             repository.restore(point.id, scratch / "point", f"--include={literal_pattern(dump.path)}")
         file = restored_path(scratch / "point", dump.path)
         fetch_image(dump.image)
-        _check_dump(dump, file, scratch / f"server-{name}")
+        if _check_dump(dump, file, scratch / f"server-{name}"):
+            need_trust.append(dump.name)
         fsops.remove(file)
-    return PointVerification(restored, cursor)
+    return PointVerification(restored, cursor, tuple(need_trust))
+
+
+def trust_note(database: str) -> str:
+    return (
+        f"the database {database} has objects that only a superuser can load; before a restore, move or "
+        f"upgrade, run CREATE ROLE {database}{TRUST_SUFFIX} on the server (docs/how-to/backup-restore.md)"
+    )
 
 
 def check_subset(repositories: Sequence[Repository], budget: int, cursor: int) -> int:
@@ -134,9 +145,18 @@ def _check_files(repository: Repository, point: Point, scratch: Path) -> Mapping
     return fetched.dumps
 
 
-def _check_dump(dump: SavedDump, file: Path, folder: Path) -> None:
+def _check_dump(dump: SavedDump, file: Path, folder: Path) -> bool:
+    """Raise `BackupError` unless the dump loads, and return whether that took a superuser."""
     try:
-        tables = _load_dump(dump, file, folder)
+        server = _start_server(dump, folder)
+        try:
+            tables, needs_trust = _load_dump(dump, file, server, folder), False
+        except TransferError:
+            if dump.engine != "postgres":
+                raise
+            # This server has no other data, and a dump with a superuser's objects is not damaged.
+            Psql(server).query("postgres", f'CREATE ROLE "{dump.name}{TRUST_SUFFIX}"')
+            tables, needs_trust = _load_dump(dump, file, server, folder), True
     except TransferError as error:
         # Later lines may quote rows, which must not enter a report.
         why = str(error).partition("\n")[0]
@@ -147,6 +167,7 @@ def _check_dump(dump: SavedDump, file: Path, folder: Path) -> None:
         raise BackupError(f"{dump.name} has only {tables} of {dump.tables} tables", BackupCause.DUMP)
     with fsops.RootDir(folder.parent) as root:
         root.remove_tree(folder.name)
+    return needs_trust
 
 
 def _check_bucket(bucket: SavedBucket, file: Path) -> None:
@@ -160,9 +181,8 @@ def _check_bucket(bucket: SavedBucket, file: Path) -> None:
         raise BackupError(f"{bucket.name} has {found} of {bucket.objects} objects", BackupCause.DUMP)
 
 
-def _load_dump(dump: SavedDump, file: Path, folder: Path) -> int:
+def _load_dump(dump: SavedDump, file: Path, server: DatabaseServer, folder: Path) -> int:
     """Load a dump with the code that a real restore uses, and return its number of tables."""
-    server = _start_server(dump, folder)
     database = Database(
         to=dump.name, name=dump.name, provider="", server=server, neighbours=frozenset(), folder=None
     )
@@ -181,9 +201,8 @@ def _load_dump(dump: SavedDump, file: Path, folder: Path) -> int:
 def _start_server(dump: SavedDump, folder: Path) -> DatabaseServer:
     """Start a server without a network, and create the accounts that own the dump's objects."""
     if dump.engine == "postgres":
-        # This server has no other data, and a dump with a superuser's objects is not damaged.
-        roles = f'CREATE ROLE "{dump.name}"; CREATE ROLE "{dump.name}{TRUST_SUFFIX}"'
-        login, user, create = "postgres", "postgres", ("psql", "-Upostgres", "-c", roles)
+        role = f'CREATE ROLE "{dump.name}"'
+        login, user, create = "postgres", "postgres", ("psql", "-Upostgres", "-c", role)
     else:
         grant = f"GRANT ALL ON *.* TO `{dump.name}_a` IDENTIFIED BY 'a', `{dump.name}_b` IDENTIFIED BY 'b'"
         login, user, create = "root", "0", ("mariadb", "-uroot", "-e", grant)

@@ -32,7 +32,7 @@ from gitmesh.host.backup.state import (
     upgrade_request,
 )
 from gitmesh.host.backup.take import PointRequest, take_point
-from gitmesh.host.backup.verify import verify_point
+from gitmesh.host.backup.verify import trust_note, verify_point
 from gitmesh.host.data.journal import load_journals, load_receipts
 from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -289,6 +289,7 @@ class ApplicationBackup(BackupJob):
             self.state.status, points=listed, verified=now, read_only=not result.restored
         )
         self.state.verified_point, self.state.verify_cursor = point.id, result.cursor
+        self.state.restore_notes = tuple(map(trust_note, result.need_trust))
 
     def _prune(self, now: int) -> None:
         points = self.state.status.points

@@ -89,6 +89,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         due = (status.due or bundle.verified.approval.issued) * job.scheduled
         sets[job.name] = replace(status, due=due, points=tuple(sorted(listed)))
         unmanaged |= {f"{job.name}.{name}": why for name, why in job.state.omitted.items()}
+        found.remarks += (f"{job.name}: {note}" for note in job.state.restore_notes)
         found.conditions += _job_conditions(node, job, due, is_running=is_running)
         if isinstance(job, RemovedBackup) and job.is_purged:
             found.purged.append(backup_purge_id(job.name))

@@ -35,6 +35,7 @@ class BackupFindings(Struct):
 
     report: BackupReport | None = None
     conditions: list[Condition] = field(default_factory=list)
+    remarks: list[str] = field(default_factory=list)
     wake: int | None = None
     purged: list[str] = field(default_factory=list)
     """The IDs of the completed requests to purge backups."""

@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.core.data.copy_commands import DatabaseServer
+from gitmesh.core.model.backup import SavedDump
 from gitmesh.fsops import RootDir
+from gitmesh.host.backup import verify
 from gitmesh.host.data.drivers.cluster_dump import copy_cluster
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes import postgres_upgrade
@@ -157,3 +160,57 @@ def test_mariadb_dump_reaches_only_its_own_database() -> None:
             done = it.two.run(f"sed '/^UNLOCK/a{statement}' backup | gitmesh restore app -")
             assert done.returncode == 1 and f"ERROR {code}" in done.stderr, statement
             assert as_administrator(it.two.new, accounts) == before
+
+
+def test_postgres_keeps_what_an_operator_commonly_adds() -> None:
+    with restore_bench("postgres") as it:
+        it.ask("CREATE EXTENSION citext", "CREATE TABLE t AS SELECT 'a'::citext AS word")
+        it.inside(
+            f"psql {it.name} -c 'CREATE EXTENSION pg_trgm; CREATE EXTENSION pgstattuple;"
+            "CREATE EXTENSION dblink; CREATE ROLE reports; CREATE SCHEMA notes;"
+            "CREATE TABLE notes.n (id serial, word text); CREATE VIEW v AS TABLE t;"
+            "CREATE INDEX ON notes.n USING gin (word gin_trgm_ops); SELECT lo_create(7);"
+            f"GRANT CONNECT ON DATABASE {it.name} TO reports; GRANT USAGE ON SCHEMA public, notes TO reports;"
+            "GRANT SELECT ON ALL TABLES IN SCHEMA public, notes TO reports;"
+            f"ALTER DEFAULT PRIVILEGES FOR ROLE {it.name}, postgres GRANT SELECT ON TABLES TO reports;"
+            "REVOKE ALL ON FUNCTION dblink_connect(text) FROM PUBLIC;"
+            "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO reports'"
+        )
+        it.pull()
+        contents = f"pg_dump --create {it.name} | grep -v restrict"
+        before = it.inside(contents)
+        for options in ("--quote-all-identifiers", "--format=custom"):
+            assert_succeeded(it.restore(f"pg_dump --create {options} {it.name}"))
+            assert it.inside(contents) == before
+
+
+@pytest.mark.parametrize("needs_trust", [False, True])
+def test_verification_finds_dumps_that_need_trust(monkeypatch, tmp_path, needs_trust: bool) -> None:
+    with restore_bench("postgres") as it:
+        it.ask("CREATE TABLE t AS SELECT 7 AS n")
+        if needs_trust:
+            it.inside(f"psql {it.name} -c 'CREATE PUBLICATION p FOR ALL TABLES'")
+        it.inside(f"pg_dump --create {it.name} >backup")
+        server = DatabaseServer("postgres", "", "hellas.store.db.sparta", "postgres", "")
+        monkeypatch.setattr(verify, "_start_server", lambda *_: server)
+        monkeypatch.setattr(verify, "remove_helper_containers", lambda _: None)
+        for name in ("PATH", "CONTAINERS"):
+            monkeypatch.setenv(name, it.two.environment[name])
+        dump = SavedDump(engine="postgres", image="", name=it.name, path="", tables=1)
+        assert verify._check_dump(dump, it.two.folder / "backup", tmp_path / "server") is needs_trust
+
+
+def test_mariadb_loads_triggers_and_functions_with_binary_logging() -> None:
+    with restore_bench("mariadb") as it:
+        it.ask(
+            "CREATE TABLE t (n int)",
+            "CREATE FUNCTION f() RETURNS int DETERMINISTIC RETURN 7",
+            "CREATE TRIGGER seven BEFORE INSERT ON t FOR EACH ROW SET NEW.n = f()",
+            "CREATE VIEW v AS SELECT n FROM t",
+        )
+        as_administrator(it.two.new, "SET GLOBAL log_bin_trust_function_creators = 0")
+        settings = "SELECT @@log_bin_trust_function_creators, @@GLOBAL.max_allowed_packet"
+        before = it.ask(settings)
+        assert_succeeded(it.restore(f"mariadb-dump -R {it.name}"))
+        assert it.ask("INSERT INTO t VALUES (1)", "SELECT n FROM v") == [[7]]
+        assert it.ask(settings) == before

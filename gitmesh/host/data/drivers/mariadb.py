@@ -63,6 +63,11 @@ _LOAD_SETTINGS = (
     "/*M!101000 , explicit_defaults_for_timestamp = 1 */"
 )
 """The settings that a `--compact` dump omits, and a setting that prevents implicit `ON UPDATE` clauses."""
+_LOAD_GLOBALS = {
+    "max_allowed_packet": "1073741824",  # a dumped row can be twice as long as the stored one
+    "log_bin_trust_function_creators": "@@log_bin",  # or only an administrator could create triggers
+}
+"""The minimum values of settings that no session can set for itself."""
 
 
 class DroppedError(RestoreError):
@@ -239,7 +244,7 @@ def _load_database(
         start = f"ALTER DATABASE `{database}` {options}; " if options.strip() else ""
         script = chain([os.fsencode(start)], contents, [b"DELIMITER ;\nCOMMIT;\n"])
         client = ("mariadb", f"--user={user}", *_client_options(_LOAD_SETTINGS), database)
-        with _temporary_account(restore.database, user, database) as login, _large_packets(server):
+        with _temporary_account(restore.database, user, database) as login, _load_globals(server):
             run_sql(server, *login.authenticate(client, script), "\n")
         if database == restore.database.name:
             restore.end_watch()
@@ -289,16 +294,18 @@ def _drop_user(user: str) -> str:
 
 
 @contextmanager
-def _large_packets(server: DatabaseServer) -> Iterator[None]:
-    """Raise the packet limit, which no session can set for itself. A dumped row can be twice as long."""
-    (usual,) = _query(
-        server, "SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824"
-    )
+def _load_globals(server: DatabaseServer) -> Iterator[None]:
+    """Apply `_LOAD_GLOBALS`, and reset only those that changed, because another load may have set them."""
+    resets = []
     try:
+        for name, value in _LOAD_GLOBALS.items():
+            for usual in _query(server, f"SELECT @@GLOBAL.{name} + 0 HAVING @@GLOBAL.{name} < {value}"):
+                resets.append(f"SET GLOBAL {name} = {usual}")
+                _query(server, f"SET GLOBAL {name} = {value}")
         yield
     finally:
-        with suppress(RestoreError):  # a restart resets it too
-            _query(server, f"SET GLOBAL max_allowed_packet = {usual}")
+        with suppress(RestoreError):  # a restart resets them too
+            _query(server, *resets)
 
 
 def _back_up_database(restore: Restore, backup_name: str, growth: int) -> str:

@@ -78,6 +78,8 @@ class PostgresDump:
         """The administrator's statements that create schemas and extensions before the load."""
         self.privileges: list[str] = []
         """The administrator's statements that grant privileges after the load."""
+        self.extension_routines: set[tuple[str, str]] = set()
+        """The schema and name of each routine that `preparations` created. The loader sets this."""
         self._own_extensions = set(trusted) - set(restore.database.extensions)
         self._restore, self._roles = restore, {*roles, "PUBLIC"}
         self.options: str | None = None
@@ -200,7 +202,7 @@ class PostgresDump:
         if statement.startswith(_RIGHTS):
             if not self._roles_exist(_GRANTEE.findall(statement)):
                 return ""
-            if not self._as_administrator and grammar.PRIVILEGES.fullmatch(statement):
+            if not self._as_administrator and self._is_administrators_grant(statement):
                 self.privileges.append(statement)
                 return ""
         elif found := _OWNER.fullmatch(statement):
@@ -218,6 +220,12 @@ class PostgresDump:
         elif statement.endswith(" ENABLE ROW LEVEL SECURITY;\n"):
             self._has_row_security = True
         return statement
+
+    def _is_administrators_grant(self, statement: str) -> bool:
+        """Exclude the application's routines: by renaming schemas, it could redirect grants on them."""
+        if found := grammar.ROUTINE_PRIVILEGES.fullmatch(statement):
+            return (_unquote(found["schema"]), _unquote(found["name"])) in self.extension_routines
+        return bool(grammar.PRIVILEGES.fullmatch(statement))
 
     def _is_replaced_role(self, owner: str) -> bool:
         """Return whether the consumer replaces `owner`: it is unknown or the dump is another database's."""

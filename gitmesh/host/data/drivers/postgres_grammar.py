@@ -36,3 +36,7 @@ PRIVILEGES = re.compile(
     rf" +{_GRANTEE};\s*"
 )
 """Privileges that the application cannot always grant, for example on an extension's table."""
+ROUTINE_PRIVILEGES = re.compile(
+    rf"{_GRANT} (?:FUNCTION|PROCEDURE) (?P<schema>{_APPLICATION_SCHEMA})\.(?P<name>{_NAME})"
+    rf'\((?:"[^"\0]*"|[\w ,.\[\]])*\) {_GRANTEE};\s*'
+)

@@ -37,6 +37,9 @@ WHERE version = default_version AND to_jsonb(v) ->> 'trusted' = 'true'"""
 _OWN_PUBLIC_SCHEMA = """DO $$ BEGIN
 IF current_setting('server_version_num')::int < 150000 THEN ALTER SCHEMA public OWNER TO "{owner}"; END IF;
 END $$"""
+_EXTENSION_ROUTINES = """SELECT DISTINCT nspname, proname FROM pg_proc p
+JOIN pg_namespace n ON n.oid = pronamespace
+JOIN pg_depend ON classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e'"""
 _CREATE_LOGIN = """DO $do$ DECLARE config record; BEGIN
 CREATE ROLE "{login}" LOGIN PASSWORD '{verifier}' IN ROLE "{owner}";
 EXECUTE format('ALTER ROLE "{login}" VALID UNTIL %L', clock_timestamp() + interval '1 minute');
@@ -56,7 +59,7 @@ END LOOP; END $$;
 """Ignores errors, because index functions may fail and autovacuum analyses later. COMMIT frees the locks."""
 _STANDARD_QUOTING = (
     "SET standard_conforming_strings = on",
-    "SELECT set_config('client_encoding', getdatabaseencoding(), false)",
+    "DO $$ BEGIN PERFORM set_config('client_encoding', getdatabaseencoding(), false); END $$",
 )
 """A database's owner can change these defaults, which decide where a constant ends."""
 _LACKS_RIGHTS = re.compile(
@@ -127,7 +130,7 @@ class PostgresLoad:
             f'CREATE DATABASE "{self._into}" {options or "TEMPLATE template0"}',
             f'REVOKE ALL ON DATABASE "{self._into}" FROM PUBLIC',
         )
-        self._administer(
+        fields = self._administer(
             self._into,
             self.dump.encoding,
             "BEGIN",  # the running application can connect as soon as it owns the database
@@ -135,8 +138,10 @@ class PostgresLoad:
             _OWN_PUBLIC_SCHEMA.format(owner=self._owner),
             "SET LOCAL search_path = public",  # for extensions that name no schema
             *self.dump.preparations,
+            _EXTENSION_ROUTINES,
             "COMMIT",
         )
+        self.dump.extension_routines = set(zip(fields[::2], fields[1::2], strict=True))
 
     def fill(self, search_path: str) -> None:
         """Load and analyse the contents. One transaction would run out of locks on many large objects."""
@@ -150,10 +155,11 @@ class PostgresLoad:
         except RestoreError as error:
             if not _LACKS_RIGHTS.search(str(error).partition("\n")[0]):
                 raise
+            server, create = self._psql.server, f"CREATE ROLE {self._owner}{TRUST_SUFFIX}"
             raise RestoreError(
                 f"{error}\nthe dump needs more rights than {self._owner} has; if you "
-                f"trust it, run CREATE ROLE {self._owner}{TRUST_SUFFIX} on the server, retry, and drop "
-                "that role"
+                f"trust it, run {create} on the server, retry, and drop that role",
+                f"podman exec {server.container} psql --username={server.login} postgres -c '{create}'",
             ) from None
         if self.dump.privileges:
             self._administer(
@@ -188,6 +194,6 @@ class PostgresLoad:
             raise
         self._psql.query(self._into, *remove)
 
-    def _administer(self, database: str, *statements: str) -> None:
+    def _administer(self, database: str, *statements: str) -> list[str]:
         """Run statements whose text from the dump matches `postgres_grammar`."""
-        self._psql.query(database, self._restriction, *_STANDARD_QUOTING, *statements)
+        return self._psql.query(database, self._restriction, *_STANDARD_QUOTING, *statements)

@@ -75,6 +75,7 @@ def report(
         result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
     result.backups = backups
+    result.remarks += backups.remarks
     result.remarks += map(purged_message, backups.purged)
     found += map(PullFinding, backups.conditions)
     is_disk_full = isinstance(error, DiskFullError)
