@@ -111,6 +111,7 @@ def test_account_pages_work_with_their_forms_and_assets(sso: ModuleProcesses) ->
     assert "alice" in checked(post(admin, f"{team}/action/add", uname="alice")).text
     assert admin.get("/user/search_candidates?q=ali").json()["data"][0]["login"] == "alice"
     assert "publicKey" in post(admin, "/user/settings/security/webauthn/request_register", name="key").json()
+    assert admin.get("/-/web-theme/list").status_code != 403  # older Gitea releases lack the theme menu
     buttons = re.findall(r'class="ui button" href="([^"]+)', admin.get("/").text)
     targets = set()
     for page in (*buttons, "/-/admin", "/user/settings", f"{user}/edit", team, f"{team}/edit"):

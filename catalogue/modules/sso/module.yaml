@@ -98,7 +98,7 @@ containers:
                 PASSWD: '${smtp:password}'
   # Gitea listens only on a socket, so the allow-list also applies on the private port and the container network.
   gateway:
-    image: docker.io/library/caddy:2.11.9-alpine
+    image: docker.io/library/caddy:2.11.9@sha256:4851e54a46b206517c574821bb5cc67f170d2156041e9fbc4c9193b45e84a75b
     versions: {from: '2.11', to: '2'}
     upgrade: {minor: automatic}
     user: '1000:1000'

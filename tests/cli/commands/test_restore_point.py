@@ -134,3 +134,15 @@ def test_restore_waits_for_a_merge_and_for_the_matching_key(saved: World) -> Non
     deploy(saved)
     saved.pull("delphi")
     assert not pull(saved) and note(saved).read_text() == "first"
+
+
+@pytest.mark.real
+@pytest.mark.system
+def test_point_may_predate_a_mounted_subdirectory(saved: World) -> None:
+    saved.write("modules/notes/module.yaml", MODULE.replace("mounts: {", "mounts: {/socket: data/socket, "))
+    deploy(saved)
+    assert not pull(saved)
+    restore(saved)
+    saved.deploy()
+    assert not pull(saved) and note(saved).read_text() == "first"
+    assert note(saved).with_name("socket").is_dir()
