@@ -105,7 +105,7 @@ AFTER_MOVE = {client: paths.replace("athens:8002", "delphi:8002") for client, pa
 RELOADS = {
     "nftables": ("systemctl start nftables && systemctl reload nftables", "systemctl stop nftables"),
     "ufw": (
-        "ufw logging off && ufw default allow && ufw default allow routed && ufw --force enable && ufw reload",
+        "ufw logging off; ufw default allow && ufw default allow routed && ufw --force enable && ufw reload",
         "ufw disable",
     ),
     "firewalld": (

@@ -13,7 +13,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.isolation import MAX_BLOCKED, BlockedConnection, Isolation, NodeExposure, Port
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, run
-from gitmesh.host.runtimes.guard.addresses import node_addresses
+from gitmesh.host.runtimes.guard.addresses import node_addresses, with_resolved_names
 from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SETS
 from gitmesh.host.runtimes.guard.nft_sets import Network, is_inside
 from gitmesh.host.runtimes.guard.script import BRIDGES
@@ -37,8 +37,9 @@ def blocked_connections(root: RootDir, declaration: Declaration) -> tuple[Blocke
         if declaration.isolation is None or not owners:
             return ()
         packets = [each for each in _recorded_packets() if each.bridge in owners and each.port]
-        latest_first = list(_with_names(sorted(packets, reverse=True), owners, declaration))
-    except (ContainerError, OSError, ValueError):  # the rest of the report matters more
+        resolved = with_resolved_names(root, declaration)
+        latest_first = list(_with_names(sorted(packets, reverse=True), owners, resolved))
+    except (ContainerError, OSError, ValueError, LookupError):  # the rest of the report matters more
         return ()
     by_assignment: dict[str, list[BlockedConnection]] = {}
     for each in latest_first:

@@ -18,12 +18,15 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.programs import ContainerError, has_systemd, run, systemctl
 from gitmesh.host.runtimes.dual_stack import connect_script
+from gitmesh.host.runtimes.guard.addresses import update_resolved_names, with_resolved_names
 from gitmesh.host.runtimes.guard.port_rules import is_protected
 from gitmesh.host.runtimes.guard.script import BRIDGES, RULES, guard_script, has_ipv6, needs_guard
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE
 from gitmesh.host.runtimes.traffic_switch import SWITCH_RULES
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, PODMAN, UNITS, MeshOwner
 
+_CANDIDATE = "run/gitmesh/guard-candidate"
+"""A script that has not loaded yet. Until it does, a reboot uses the last one that worked."""
 _RELOADED = "run/gitmesh/guard"
 """The drop-ins that systemd has read. A pull may be killed before it reloads systemd."""
 _RESTORE = f"-/bin/sh -c 'cat /{RULES} /{SWITCH_RULES}/*.nft 2>/dev/null | nft -f -'"
@@ -32,61 +35,69 @@ _RESTORE = f"-/bin/sh -c 'cat /{RULES} /{SWITCH_RULES}/*.nft 2>/dev/null | nft -
 
 def install_guard(root: RootDir, declaration: Declaration) -> list[str]:
     """Install and load the node's rules. Return remarks, or raise `ContainerError` or OSError."""
-    if declaration.isolation is not Isolation.REPORT:
-        _install(root, declaration)
-        return []
-    try:
-        _require_nft(root)
-        _install(root, declaration)
-    except ContainerError as error:
-        # Reporting is the default, so it must not break a node that worked without it.
-        _install(root, replace(declaration, isolation=None))
-        return [f"cannot record undeclared connections: {error}"]
-    return []
-
-
-def _install(root: RootDir, declaration: Declaration) -> None:
+    remarks = []
+    if declaration.isolation is not None:
+        update_resolved_names(root, declaration)
+        declaration = with_resolved_names(root, declaration)
+    if declaration.isolation is Isolation.REPORT:
+        try:
+            _install_scripts(root, declaration)
+        except ContainerError as error:
+            # Reporting is the default, so it must not break a node that worked without it.
+            remarks.append(f"cannot record undeclared connections: {error}")
+            declaration = replace(declaration, isolation=None)
+        else:
+            _set_drop_ins(root, _drop_ins(declaration))
+            return []
     if not needs_guard(declaration):
         remove_guard(root)
-        return
+        return remarks
     try:
-        root.update(GUARD_SCRIPT, guard_script(declaration).encode(), 0o755)
-    finally:  # even an outdated script isolates a new service
+        _install_scripts(root, declaration)
+    finally:  # a service must not start without any rules
         _set_drop_ins(root, _drop_ins(declaration))
+    return remarks
+
+
+def _install_scripts(root: RootDir, declaration: Declaration) -> None:
     if has_ipv6(declaration):
         root.update(CONNECT_SCRIPT, connect_script(PODMAN).encode(), 0o755)
     else:
         root.remove(CONNECT_SCRIPT)
-    # Also if the script is unchanged: a network may be gone, and other software may get its bridge's name.
-    if has_systemd(root.path):
+    script = guard_script(declaration).encode()
+    if root.read_if_there(GUARD_SCRIPT) != script:
+        root.write(_CANDIDATE, script)
         load_guard(root)
+    root.update(GUARD_SCRIPT, script, 0o755)
+    root.remove(_CANDIDATE)
+    # A starting container may just have run the previous script. A network may also be gone, and other
+    # software may get its bridge's name.
+    load_guard(root)
 
 
 def load_guard(root: RootDir) -> None:
-    """Run the installed script. Raises `ContainerError`."""
-    _require_nft(root)
-    done = run("sh", f"/{GUARD_SCRIPT}")
+    """Load the latest rules. Raises `ContainerError`."""
+    if not has_systemd(root.path):
+        return
+    if shutil.which("nft") is None:
+        raise ContainerError("nft is missing; install the package nftables on the node")
+    done = run("sh", str(root.path / (_CANDIDATE if root.exists(_CANDIDATE) else GUARD_SCRIPT)))
     if done.returncode:
         raise ContainerError(done.stderr.strip().partition("\n")[0])
 
 
 def remove_guard(root: RootDir) -> None:
     """Remove the rules and all of their files. Raises `ContainerError`."""
-    if not root.exists(GUARD_SCRIPT) and not root.exists(_RELOADED):
+    if not any(map(root.exists, (GUARD_SCRIPT, _CANDIDATE, _RELOADED))):
         return
     _set_drop_ins(root, {})
     if has_systemd(root.path):
         with suppress(ContainerError):  # without nft, there is no table
             run("nft", "delete", "table", "inet", GUARD_TABLE)
-    temporary = (f"{RULES}.lock", f"{RULES}.new", f"{BRIDGES}.new")
+    temporary = (_CANDIDATE, f"{RULES}.lock", f"{RULES}.new", f"{BRIDGES}.new")
     for each in (RULES, BRIDGES, *temporary, _RELOADED, CONNECT_SCRIPT, GUARD_SCRIPT):
         root.remove(each)
     root.remove_directory(SWITCH_RULES)
-
-
-def _require_nft(root: RootDir) -> None:
-    if has_systemd(root.path) and shutil.which("nft") is None:
-        raise ContainerError("nft is missing; install the package nftables on the node")
 
 
 def _drop_ins(declaration: Declaration) -> dict[str, str]:

@@ -30,6 +30,8 @@ BLOCKED_SETS = {4: "blocked_ipv4", 6: "blocked_ipv6"}
 BLOCKED_SET_SIZE = 4096
 _REMEMBERED = "25h"
 """Long enough to keep showing the connection of a daily job."""
+_WITHIN_SHARE = "add @shares { iifname limit rate 10/hour burst 100 packets }"
+"""Limits each service's new entries, so that one service cannot fill the sets."""
 _LINK_LOCAL = {4: ip_network("169.254.0.0/16"), 6: ip_network("fe80::/10")}
 _PORT = "meta l4proto . th dport"
 _HAS_PORTS = "meta l4proto { tcp, udp }"
@@ -141,7 +143,9 @@ class IsolationRules:
             yield "ct state new tcp flags & (syn | ack) != syn accept"
         # A rule stops at a full set, so the verdict has its own rule.
         for version, family in FAMILIES.items():
-            yield f"{_HAS_PORTS} update @{BLOCKED_SETS[version]} {{ iifname . {family} daddr . {_PORT} }}"
+            key, blocked = f"iifname . {family} daddr . {_PORT}", f"@{BLOCKED_SETS[version]}"
+            yield f"{key} {blocked} update {blocked} {{ {key} }}"
+            yield f"{_HAS_PORTS} {key} != {blocked} {_WITHIN_SHARE} add {blocked} {{ {key} }}"
         yield from ("reject with tcp reset", "reject") if self._enforces else ("accept",)
 
     def _paths(self) -> Iterator[tuple[str, str, Row]]:
@@ -173,6 +177,7 @@ class IsolationRules:
 
 
 def _blocked_sets() -> Iterator[str]:
+    yield f"  set shares {{ type ifname; flags dynamic; size {BLOCKED_SET_SIZE}; }}\n"
     for version, name in BLOCKED_SETS.items():
         key = f"ifname . ipv{version}_addr . inet_proto . inet_service"
         limits = f"size {BLOCKED_SET_SIZE}; timeout {_REMEMBERED}"

@@ -34,7 +34,8 @@ def lookup(key: str, rows: Iterable[Row], verdict: str) -> list[str]:
 
 def address_lookups(key: str, rows: Iterable[tuple[Network, Row]], verdict: str) -> list[str]:
     """Return a `lookup` for each IP version. `key` starts with `saddr` or `daddr`."""
-    unique = set(rows)
+    # Drop any IPv6 zone, which is arbitrary text that neither nft nor the shell should see.
+    unique = {(ip_network((each.network_address.packed, each.prefixlen)), rest) for each, rest in rows}
     ranges: dict[Row, list[Network]] = {}
     for network, rest in unique:
         if network.num_addresses > 1:
@@ -65,9 +66,9 @@ def is_inside(inner: Network, outer: Network) -> bool:
 def resolve(host: str) -> set[Network]:
     """Return an address, a network or a name's addresses, as DNS may be down at boot. Raises OSError."""
     with suppress(ValueError):
-        return {ip_network(host.partition("%")[0], strict=False)}
+        return {ip_network(host, strict=False)}
     try:
         found = socket.getaddrinfo(host, None)
     except (OSError, UnicodeError) as error:
         raise OSError(f"cannot resolve {host}: {error}") from None
-    return {ip_network(str(each[4][0]).partition("%")[0]) for each in found}
+    return {ip_network(each[4][0]) for each in found}

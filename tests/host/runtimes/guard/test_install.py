@@ -1,4 +1,4 @@
-"""The guard on a node without nft."""
+"""Installing the guard while nft or DNS fails."""
 
 from __future__ import annotations
 
@@ -6,18 +6,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.runtimes.guard import install
+from gitmesh.host.runtimes.guard import addresses, install
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, UNITS
 
 
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RootDir]:
+    (tmp_path / "sh").symlink_to("/bin/sh")
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(install, "has_systemd", lambda _: True)
     monkeypatch.setattr(install, "systemctl", lambda _: "")
@@ -39,3 +41,25 @@ def test_only_enforcement_needs_nft(root: RootDir) -> None:
     (remark,) = install.install_guard(root, declared(Isolation.REPORT))
     assert "nftables" in remark
     assert not list(root.path.rglob("*guard*"))
+
+
+def test_rules_that_do_not_load_keep_the_working_script(
+    root: RootDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root.write("nft", b"", 0o755)
+    root.write(GUARD_SCRIPT, b"true")
+    monkeypatch.setattr(install, "guard_script", lambda _: "false")
+    with pytest.raises(ContainerError):
+        install.install_guard(root, declared(Isolation.ENFORCE))
+    assert root.read(GUARD_SCRIPT) == b"true"
+    with pytest.raises(ContainerError):  # which keeps the pull from starting a container
+        install.load_guard(root)
+
+
+def test_name_keeps_its_address_while_dns_fails(root: RootDir, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(install, "has_systemd", lambda _: False)
+    declaration = replace(declared(Isolation.ENFORCE), hosts={"sparta.hellas.internal": "localhost"})
+    install.install_guard(root, declaration)
+    monkeypatch.setattr(addresses, "_resolve_all", lambda _: {})
+    install.install_guard(root, declaration)
+    assert b"127.0.0.1," in root.read(GUARD_SCRIPT)

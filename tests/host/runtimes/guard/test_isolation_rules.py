@@ -72,7 +72,7 @@ MESH = Declaration(
     "/srv",
     hosts={"athens.hellas.internal": ATHENS, "sparta.hellas.internal": SPARTA},
     exposure={
-        "athens": NodeExposure(("not..resolvable",), (Port(443),)),
+        "athens": NodeExposure(("not..resolvable", "fd00:9::1%eth0"), (Port(443),)),
         "sparta": NodeExposure(("2001:db8::2",), (Port(443),)),
     },
 )
@@ -232,9 +232,8 @@ def test_connection_is_no_longer_reported_once_it_is_allowed(node: FilteringNode
     assert allowed == {(LAN, 22), *(each[1:] for each in DECLARED)}
 
 
-def test_full_record_opens_nothing_and_keeps_other_services(node: FilteringNode) -> None:
+def test_busy_service_opens_nothing_and_hides_no_other(node: FilteringNode) -> None:
     node.load()
-    node.open_paths()
     sender = node.socket("app", SPARTA, socket.SOCK_DGRAM)
     for port in range(1, BLOCKED_SET_SIZE + 100):
         sender.sendto(b"", (SPARTA, port))
