@@ -6,6 +6,7 @@ from collections import defaultdict
 
 from msgspec.structs import replace
 
+from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, is_on_loopback
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import node_of
@@ -49,6 +50,8 @@ def _public_ports(resolution: Resolution) -> defaultdict[str, set[Port]]:
     if edge:
         for name in (node_of(edge), *(resolution.record.of(edge).forwarded_by or ())):
             ports[name] |= site_ports
+    for name in mesh.nodes:
+        ports[name].update(Port(each.port) for each in ssh_relays(resolution, name))
     if mesh.behind_proxy and not is_on_loopback(mesh.behind_proxy):
         for name in mesh.nodes:  # the proxy may run on any of them
             ports[name] |= _WEB_PORTS

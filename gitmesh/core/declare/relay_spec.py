@@ -29,7 +29,7 @@ def ssh_relays(resolution: Resolution, node: str) -> Iterator[RelaySpec]:
     new = resolution.mesh.nodes.get(old.successor or "")
     if new is None or not (old.is_member and new.is_member):
         return
-    guards = PortGuards(resolution.reader)
+    guards = PortGuards(resolution.reader, extra={})
     used = {port for id_, each in entries.items() if node_of(id_) == node for port in each.ports.values()}
     for id_, entry in sorted(entries.items()):
         former = (entry.former_ports or {}).get(node, {}).get(_SSH)

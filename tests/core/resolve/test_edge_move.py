@@ -163,6 +163,7 @@ def test_removed_node_forwards_ssh_until_it_retires() -> None:
     old, new = before.record.of("app@athens").ports["ssh"], after.record.of("app@sparta").ports["ssh"]
     (relay,) = build_declarations(after)["athens"].relays
     assert (relay.port, relay.target, relay.target_port) == (old, "127.0.0.12", new)
+    assert old in {each.port for each in build_declarations(after)["sparta"].exposure["athens"].ports}
     assert not build_declarations(ssh_move("retired")[1])["athens"].relays
 
 
