@@ -11,6 +11,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.ids import NAME
 
 NO_OUTBOUND = "none"
@@ -32,6 +33,9 @@ class Port(Struct, frozen=True, order=True):
     port: int
     protocol: str = "tcp"
 
+    def __post_init__(self) -> None:
+        _check_protocol(self.protocol)
+
 
 class Destination(Struct, frozen=True, order=True):
     """A port on `node` that a service may connect to. `module` owns it, unless it is the node's own."""
@@ -40,6 +44,15 @@ class Destination(Struct, frozen=True, order=True):
     port: int
     protocol: str = "tcp"
     module: str = ""
+
+    def __post_init__(self) -> None:
+        _check_protocol(self.protocol)
+
+
+def _check_protocol(protocol: str) -> None:
+    """Refuse other text, because a node writes the protocol into a script that runs as root."""
+    if protocol not in ("tcp", "udp"):
+        raise DecodeError(".protocol: expected tcp or udp")
 
 
 class ServiceTarget(Struct, frozen=True):

@@ -8,8 +8,8 @@ import pytest
 
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
-from gitmesh.core.model.codec import encode
-from gitmesh.core.model.isolation import Port
+from gitmesh.core.model.codec import DecodeError, decode, encode
+from gitmesh.core.model.isolation import Destination, Port
 from gitmesh.core.model.network import without_network
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.refusal import Code
@@ -140,3 +140,10 @@ def test_plan_shows_paths_and_restarts_nothing() -> None:
         ("gate@sparta", Verb.CHANGE_OUTBOUND, "none"),
         *((f"mesh@{node}", Verb.CHANGE_NODE, "isolation") for node in new.mesh.nodes),
     }
+
+
+@pytest.mark.parametrize("port", [Port(53, "udp"), Destination("athens", 53, "udp")])
+def test_unknown_protocol_does_not_decode(port: Port | Destination) -> None:
+    assert decode(type(port), encode(port)) == port
+    with pytest.raises(DecodeError):
+        decode(type(port), encode(port) | {"protocol": "$(true)"})
