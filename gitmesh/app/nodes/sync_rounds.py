@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gitmesh.app.nodes.mesh_status import status_reader
 from gitmesh.app.nodes.poller import Poller
 from gitmesh.app.nodes.shared_login import sharing_options
-from gitmesh.app.nodes.waker import START_DEPLOY, START_NEW_PULL, Waker
+from gitmesh.app.nodes.waker import START_DEPLOY, START_REPORTING_PULL, Waker
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.origin import using_ssh_options
@@ -137,7 +137,7 @@ def _wake_nodes(poller: Poller, round_: Round, tags: _Tags, checkout: Checkout, 
         due -= _nodes_in_cut_over(status)
         for node, tag in tags.items():
             if node in round_.awaited:
-                poller.wake(node, START_NEW_PULL, tag)
+                poller.wake(node, START_REPORTING_PULL, tag)
             elif node in due or goal.needs_reports:
                 poller.wake(node, START_PULL, tag, 0 if node in due else _REPORT_REST_SECONDS)
 

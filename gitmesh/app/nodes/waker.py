@@ -18,6 +18,7 @@ from gitmesh.app.nodes.ssh import NO_PROMPTS, SshError, check_login, root_comman
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import SERVICE, START_PULL
+from gitmesh.host.node.home import REPORT_REQUEST
 from gitmesh.repo.git.run import SSH_KEEPALIVE
 
 START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
@@ -25,6 +26,8 @@ START_NEW_PULL = (
     f'[ "$(systemctl is-active {SERVICE})" != activating ] || systemctl start {SERVICE}; {START_PULL}'
 )
 """`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
+START_REPORTING_PULL = f"touch /{REPORT_REQUEST} 2>/dev/null; {START_NEW_PULL}"
+"""The pull also reports blocked connections, which otherwise wait for the hourly report."""
 MAX_CONNECTIONS = 8
 """How many nodes work at once. By default, sshd on a git or jump host drops logins beyond ten at a time."""
 

@@ -9,7 +9,7 @@ from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.consumers import declared_keys
 from gitmesh.host.node.fingerprints import WatchedFiles
-from gitmesh.host.node.home import ETC, HOME, DamagedStateError
+from gitmesh.host.node.home import ETC, HOME, REPORT_REQUEST, DamagedStateError
 from gitmesh.host.node.markers import MARKER, can_have_marker
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.node.runtime_table import detect_runtime
@@ -38,7 +38,8 @@ def watched_files(node: LocalNode) -> WatchedFiles | None:
         directories = {directory.location for each in applied for directory in each.directories.values()}
         marked = (f"{each}/{MARKER}" for each in directories if can_have_marker(node.root, each))
         network = (f"/{each}" for each in wireguard.managed_files(node.root))
-        paths = sorted(directories.union(marked, network, [RELAY_RUNNING], *(each.files for each in applied)))
+        signals = (RELAY_RUNNING, REPORT_REQUEST)
+        paths = sorted(directories.union(marked, network, signals, *(each.files for each in applied)))
         return WatchedFiles.capture(node.root, (ETC, HOME, SECRETS), paths)
     except (OSError, DamagedStateError):
         return None

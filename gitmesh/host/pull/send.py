@@ -17,6 +17,7 @@ from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.node.home import REPORT_REQUEST
 from gitmesh.host.node.outbox import (
     IN_MEMORY,
     Outbox,
@@ -56,6 +57,9 @@ class Sender(Struct, frozen=True):
             if is_due(outbox.last_sent(ref), value, self.node.now, self.resend_at)
             and not self._can_wait(ref, value, outbox)
         }
+        if self._take_report_request():
+            ref = self._report_ref
+            due[ref] = SentDocument(self._next_seq(outbox.last_sent(ref)), self.node.now, contents[ref])
         if not due:
             return
         # Save sequence numbers before using them. A document with an unconfirmed push is resent.
@@ -84,6 +88,11 @@ class Sender(Struct, frozen=True):
                 if not self._write_to_local_mailbox(cache, sent):
                     raise
             save_outbox(self.node.root, Outbox(sent), IN_MEMORY)
+
+    def _take_report_request(self) -> bool:
+        """Return whether the operator has asked for blocked connections, and there are any."""
+        was_requested = self.node.root.remove(REPORT_REQUEST)
+        return was_requested and bool(blocked_connections(self.node.root, self.newest.declaration))
 
     def _next_seq(self, last: SentDocument) -> int:
         """Return a sequence number higher than that of `last`.

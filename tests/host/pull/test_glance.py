@@ -17,7 +17,7 @@ from gitmesh.core.model.health import Health
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.node.home import CACHE, ETC, HOME, apply_lock
+from gitmesh.host.node.home import CACHE, ETC, HOME, REPORT_REQUEST, apply_lock
 from gitmesh.host.node.pause import pause_here
 from gitmesh.host.node.runtime_table import RUNTIMES, RuntimeEntry
 from gitmesh.host.providers import sign_in
@@ -229,4 +229,10 @@ def test_waiting_node_always_pulls_fully(world: World) -> None:
     world.deploy()
     for _ in range(2):
         assert world.pull("athens").waiting
+    assert needs_full_pull(world)
+
+
+def test_report_request_needs_a_full_pull(world: World) -> None:
+    assert not needs_full_pull(world)
+    (world.root("athens") / REPORT_REQUEST).touch()
     assert needs_full_pull(world)
