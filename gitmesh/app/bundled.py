@@ -69,9 +69,11 @@ class PinnedFiles(Struct, frozen=True):
 def copy_module(checkout: Checkout, name: str, on_progress: Callable[[str], None]) -> PinnedFiles:
     """Return the changes that add a bundled module and its contracts. Raises CommandError."""
     changes = {**shipped_files(checkout, name), **_contract_updates(checkout, name)}
-    found = look_up_newest(checkout.with_files(changes), name, on_progress)
+    found, warning = look_up_newest(checkout.with_files(changes), name, on_progress)
     newest = _with_lookups(checkout, changes, found)
     rest = _pin_images(checkout, newest.changes, on_progress)
+    if warning:  # only now, because the shipped version is unusable without a digest
+        warn(warning)
     return PinnedFiles(rest.changes, {**newest.images, **rest.images})
 
 
@@ -80,7 +82,10 @@ def refresh_unused_copy(checkout: Checkout, name: str, on_progress: Callable[[st
     main = module_path(name)
     if not origin_of(checkout.files, main) or has_been_used(checkout, name):
         return PinnedFiles({})
-    return _with_lookups(checkout, {main: checkout.files[main]}, look_up_newest(checkout, name, on_progress))
+    found, warning = look_up_newest(checkout, name, on_progress)
+    if warning:
+        warn(warning)
+    return _with_lookups(checkout, {main: checkout.files[main]}, found)
 
 
 def assign_with_copy(

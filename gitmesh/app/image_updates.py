@@ -19,6 +19,7 @@ from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.edited_tags import TagHistory, confirmation_key
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.catalogue.bundled import module_path, origin_of, release_files
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Code
@@ -116,7 +117,17 @@ def module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageL
             raise UsageError(
                 f"`{name}` gets its images from a catalogue", f"gitmesh catalogue update {file.split('/')[1]}"
             )
-        yield from (_with_bundled_range(checkout, each) for each in lines)
+        for line in lines:
+            yield replace(_with_bundled_range(checkout, line), deployed=_deployed_versions(checkout, line))
+
+
+def _deployed_versions(checkout: Checkout, line: ImageLine) -> tuple[str, ...]:
+    container = line.keys[1]
+    return tuple(
+        entry.versions[container]
+        for id_, entry in checkout.record.assignments.items()
+        if container in entry.versions and module_of(id_) == line.module
+    )
 
 
 def bundled_images(module: str) -> list[ImageLine]:
@@ -130,7 +141,7 @@ def _with_bundled_range(checkout: Checkout, line: ImageLine) -> ImageLine:
     if line.versions is None and origin_of(checkout.files, module_path(line.module)) == __version__:
         for bundled in bundled_images(line.module):
             if bundled.repository == line.repository:
-                return replace(line, versions=bundled.versions)
+                return replace(line, versions=bundled.versions, is_sidecar=bundled.is_sidecar)
     return line
 
 

@@ -11,12 +11,14 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.images.update import pin_newest_supported
 
 
-def look_up_newest(checkout: Checkout, module: str, on_progress: Callable[[str], None]) -> ImageLookups:
-    """Return updates for the images that are still as bundled. After any problem, warn and return none."""
+def look_up_newest(
+    checkout: Checkout, module: str, on_progress: Callable[[str], None]
+) -> tuple[ImageLookups, str]:
+    """Return updates for the images that are still as bundled, or no updates and a warning."""
     bundled = {each.image for each in bundled_images(module)}
     lines = [each for each in module_images(checkout, [module]) if each.versions and each.image in bundled]
     if not lines:
-        return ImageLookups()
+        return ImageLookups(), ""
     try:
         found = look_up_images(checkout, lines, pin_newest_supported, on_progress)
         problem = _why_unusable(found)
@@ -24,15 +26,14 @@ def look_up_newest(checkout: Checkout, module: str, on_progress: Callable[[str],
         problem = error.message
     if problem:
         kept = "digest" if all(each.digest for each in lines) else "version"
-        warn(
+        return ImageLookups(), (
             f"using the shipped {kept} of {module}, which may lack security fixes: {problem}\n"
             f"to update it later: gitmesh image update {module}"
         )
-        return ImageLookups()
     for each in found.updates:
         if each.tag != each.line.tag:
             warn(f"using {each.line.repository}:{each.tag}, the newest supported release")
-    return found
+    return found, ""
 
 
 def _why_unusable(found: ImageLookups) -> str:

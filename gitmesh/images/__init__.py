@@ -39,6 +39,7 @@ class ImageFacts(Struct, frozen=True):
     - `raw_sockets`: it needs NET_RAW, which Compose files omit because Docker grants it by default.
     - `open_setup`: the first visitor can become administrator unless all `setup_variables` are set.
     - `needs_each_major`: it cannot upgrade data across more than one major version.
+    - `new_tag_scheme`: the first tag of a major version that changed the form of its tags.
     """
 
     images: tuple[str, ...]
@@ -62,6 +63,7 @@ class ImageFacts(Struct, frozen=True):
     open_setup: bool = False
     setup_variables: tuple[str, ...] = ()
     needs_each_major: bool = False
+    new_tag_scheme: str | None = None
 
     def content_of(self, image: str) -> tuple[str, ...]:
         """Return the data directories of `image`. A tag without a version counts as the latest."""

@@ -13,8 +13,6 @@ from gitmesh.core.model.mesh import Registry
 from gitmesh.images import registry, tags
 from gitmesh.images.update import ImageLine, newer_tags
 
-_LISTING_SECONDS = 600
-"""Nobody waits for the check, so it can page through the longest tag lists."""
 _MAX_PROBLEM_LENGTH = 300
 
 
@@ -22,7 +20,7 @@ def find_newer_images(
     lines: Iterable[ImageLine], registries: Mapping[str, Registry], earlier: Iterable[ImageFinding]
 ) -> Iterator[ImageFinding]:
     """Yield a finding for each image that is outdated or cannot be checked. Failures keep `earlier` tags."""
-    list_tags = cache(partial(registry.tags, registries=registries, timeout=_LISTING_SECONDS))
+    list_tags = cache(partial(registry.tags, registries=registries))
     digest_of = cache(partial(registry.current_digest, registries=registries))
     previous = {(each.module, each.digest): each for each in earlier}
     rate_limits: dict[str, registry.RateLimitError] = {}

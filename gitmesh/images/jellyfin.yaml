@@ -4,3 +4,4 @@ port: 8096
 health: '/health'
 content: [/config]
 open-setup: true
+new-tag-scheme: '12.0'

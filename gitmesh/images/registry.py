@@ -22,7 +22,8 @@ from gitmesh.trust.secret import Secret
 
 SKOPEO = "skopeo"
 _TIMEOUT_SECONDS = 60
-"""The timeout per query, long enough to page through thousands of tags."""
+_LISTING_SECONDS = 600
+"""Long enough for a tag list with hundreds of pages."""
 MAX_PARALLEL_QUERIES = 8
 _FIRST_BUILD_YEAR = 2013
 """An earlier date is the placeholder of a reproducible build."""
@@ -168,7 +169,7 @@ def current_digest(image: str, registries: Mapping[str, Registry]) -> str:
 
 
 def tags(
-    repository: str, registries: Mapping[str, Registry], *, timeout: int = _TIMEOUT_SECONDS
+    repository: str, registries: Mapping[str, Registry], *, timeout: int = _LISTING_SECONDS
 ) -> list[str]:
     """Fetch the tags of a repository such as `docker.io/library/nginx`. Raises `RegistryError`."""
     response = _query_registry(repository, registries, "list-tags", timeout=timeout)

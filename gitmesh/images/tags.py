@@ -12,6 +12,8 @@ from gitmesh.core.model.image_versions import compare_versions, ends_in_commit
 
 _TAG = re.compile(r"([^0-9]*)([0-9]+(?:\.[0-9]+)*)([-_].*?)??(?:(-ls|-r)([0-9]+))?")
 """Prefix, version, variant, and a LinuxServer or Bitnami build number."""
+_SECURITY_RELEASE = re.compile(r"-security-([0-9]{1,3})(?=-|$)")
+"""Grafana publishes `13.0.1-security-01` between `13.0.1` and `13.0.2`."""
 _Version = Annotated[str, Meta(pattern=r"^[0-9]{1,9}(\.[0-9]{1,9})*$")]
 _DATE_DIGITS = 6
 
@@ -55,6 +57,8 @@ def parse(tag: str) -> TagVersion | None:
         and not ends_in_commit(after)
     ):
         after, counter, build = "", "-", after[1:]
+    if not counter and (security := _SECURITY_RELEASE.match(after)):
+        after, build = after[security.end() :], security[1]
     return TagVersion(tuple(map(int, numbers.split("."))), int(build or 0), (before, after, counter))
 
 
@@ -71,12 +75,6 @@ def newest(tag: str, tags: Iterable[str], fixed: int) -> str:
         and version.numbers[:fixed] == current.numbers[:fixed]
     }
     return later[max(later)] if later else tag
-
-
-def newest_patch(tag: str, tags: Iterable[str]) -> str:
-    """Return the newest tag of the same major version that differs only in its last number or build."""
-    version = parse(tag)
-    return tag if version is None else newest(tag, tags, max(len(version.numbers) - 1, major_numbers(tag)))
 
 
 def major_numbers(tag: str) -> int:

@@ -46,11 +46,19 @@ class ImageLine(Struct, frozen=True, kw_only=True):
     """The explicit `user`, `entrypoint` and `command` settings."""
     mounted: tuple[str, ...] = ()
     versions: tags.VersionRange | None = None
+    is_sidecar: bool = False
+    """Whether its `versions` differ from those of the module's first container, the application."""
+    deployed: tuple[str, ...] = ()
+    """The recorded versions of its assignments' data, which lag behind an undeployed update."""
 
     @property
     def needs_each_major(self) -> bool:
         facts = facts_of(self.repository)
         return facts is not None and facts.needs_each_major
+
+    def skips_major(self, tag: str) -> bool:
+        """Return whether a major version lies between `tag` and the pinned or a deployed version."""
+        return any(tags.skips_major(each, tag) for each in (self.tag, *self.deployed))
 
     @property
     def module(self) -> str:
@@ -123,6 +131,8 @@ def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageL
     This reads the raw document because a module without digests does not load.
     """
     whole = merge_patch(base, document)
+    containers = _as_mapping(_as_mapping(whole).get("containers"))
+    application = _as_mapping(next(iter(containers.values()), None))
     for kind in ("containers", "jobs"):
         for name, each in _as_mapping(_as_mapping(document).get(kind)).items():
             if isinstance(image := _as_mapping(each).get("image"), str):
@@ -137,6 +147,7 @@ def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageL
                     start=start,
                     mounted=mounted,
                     versions=_parse_range(part.get("versions")),
+                    is_sidecar=part.get("versions") != application.get("versions"),
                 )
 
 
@@ -187,14 +198,28 @@ def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
 def newer_tags(line: ImageLine, known: Sequence[str]) -> tuple[str, str]:
     """Return the tags that `image update` selects without and with `--major`."""
     if line.needs_each_major:
-        known = [each for each in known if not tags.skips_major(line.tag, each)]
-    latest = tags.newest(line.tag, known, 0)
-    # An image that has already left the range must still get its patches.
-    if line.versions and line.tag in line.versions:
-        known = [each for each in known if each in line.versions]
+        known = [each for each in known if not line.skips_major(each)]
     # An upgrade that needs manual migration or confirmation counts as major.
     fixed = 2 if line.upgrade.get("minor") in ("manual", "confirmed") else tags.major_numbers(line.tag)
-    return tags.newest(line.tag, known, fixed), latest
+    # An image that has already left the range must still get its patches.
+    if line.versions is None or line.tag not in line.versions:
+        return tags.newest(line.tag, known, fixed), tags.newest(line.tag, known, 0)
+    supported = [each for each in known if each in line.versions]
+    routine, major = tags.newest(line.tag, supported, fixed), tags.newest(line.tag, supported, 0)
+    # Upgrading an application must not replace its database with one that cannot read the data.
+    if major != routine or line.is_sidecar:
+        return routine, major
+    return routine, _newest_release(line, known)
+
+
+def _newest_release(line: ImageLine, known: Sequence[str]) -> str:
+    """Return the newest tag of any major version, following a known change of the tag scheme."""
+    facts, current = facts_of(line.repository), tags.parse(line.tag)
+    if facts and facts.new_tag_scheme:
+        first, newest = tags.parse(facts.new_tag_scheme), tags.newest(facts.new_tag_scheme, known, 0)
+        if current and first and current.numbers[0] < first.numbers[0] and newest in known:
+            return newest
+    return tags.newest(line.tag, known, 0)
 
 
 def _version_risks(line: ImageLine, tag: str, old: RemoteImage | None, new: RemoteImage) -> dict[Risk, str]:
@@ -204,10 +229,8 @@ def _version_risks(line: ImageLine, tag: str, old: RemoteImage | None, new: Remo
             f"{tag} is outside the versions that the module supports ({line.versions}); "
             "its scripts and settings may not work"
         )
-    if line.needs_each_major and tags.skips_major(line.tag, tag):
-        risks[Risk.SKIPS_MAJOR] = (
-            f"{tag} cannot upgrade data from {line.tag}; deploy each major version in turn"
-        )
+    if line.needs_each_major and line.skips_major(tag):
+        risks[Risk.SKIPS_MAJOR] = f"{tag} cannot upgrade the existing data; deploy each major version in turn"
     if old and old.built and new.built and old.built - new.built > _REBUILD_PERIOD:
         risks[Risk.OLDER_BUILD] = (
             f"{tag} was built on {new.built}, before the pinned image ({old.built}), so it may be a downgrade"

@@ -3,11 +3,13 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.app.image_updates import bundled_images
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.model.image_versions import is_downgrade
 from gitmesh.images.tags import major_numbers, newest
+from gitmesh.images.update import newer_tags
 from tests.real import PROJECT
 
 TAGS = (
@@ -52,3 +54,24 @@ def test_every_bundled_image_is_within_its_supported_versions() -> None:
     for module in shipped_modules():
         for line in bundled_images(module):
             assert line.versions and line.tag in line.versions, (module, line.image)
+
+
+@pytest.mark.parametrize(
+    ("container", "tag", "published", "routine", "major"),
+    [
+        ("postgres.postgres", "17.1", "17.2 18.2 19.0", "17.2", "18.2"),
+        ("postgres.postgres", "18.1", "17.2 18.2 19.0", "18.2", "19.0"),
+        ("immich.database", "14-vectorchord", "16-vectorchord", "14-vectorchord", "14-vectorchord"),
+        ("immich.machine-learning", "v3.1.0", "v3.1.1 v4.0.0", "v3.1.1", "v4.0.0"),
+        ("grafana.grafana", "13.2.0", "13.2.0-security-01", "13.2.0-security-01", "13.2.0-security-01"),
+        ("grafana.grafana", "13.2.0-security-01", "13.2.1 13.2.1-security-01-ubuntu", "13.2.1", "13.2.1"),
+        ("jellyfin.jellyfin", "10.11.1", "10.11.2 12 12.0 12.1 12.1.20260915-012347", "10.11.2", "12.1"),
+        ("jellyfin.jellyfin", "10.11.1", "10.11", "10.11.1", "10.11.1"),
+        ("umami.umami", "postgresql-v2.20.2", "3.0 3.0.1", "postgresql-v2.20.2", "3.0.1"),
+    ],
+)
+def test_updates_of_bundled_images(container, tag, published, routine, major):
+    module, name = container.split(".")
+    (line,) = (each for each in bundled_images(module) if each.keys[1] == name)
+    line = replace(line, image=f"{line.repository}:{tag}")
+    assert newer_tags(line, published.split()) == (routine, major)

@@ -178,6 +178,22 @@ def test_a_starter_module_is_updated_only_before_its_first_use(world, registry, 
 
 
 @pytest.mark.real
+def test_nextcloud_stays_one_major_version_from_the_deployed_one(world, registry):
+    (bundled,) = bundled_images("nextcloud")
+    major = int(bundled.tag.partition(".")[0])
+    registry.push(f"library/nextcloud:{bundled.tag}")
+    following, _ = (registry.push(f"library/nextcloud:{major + step}.0.1-apache") for step in (1, 2))
+    prepare(world, registry)
+    add(world, "nextcloud", *ON_ATHENS)
+    git(world.mesh, "push", "origin", "HEAD:main")
+    world.deploy()
+    git(world.mesh, "fetch")
+    for _ in range(2):
+        assert gitmesh("image", "update", "nextcloud", "--major", "--repo", world.mesh).exit_code == 0
+        assert following in (world.mesh / bundled.file).read_text()
+
+
+@pytest.mark.real
 def test_a_partly_published_release_is_not_pinned(world, registry):
     for each in bundled_images("immich"):
         registry.push(each.image.partition("/")[2])
@@ -191,7 +207,8 @@ def test_a_partly_published_release_is_not_pinned(world, registry):
 def test_failed_lookup_or_wrong_architecture_writes_nothing(world, registry):
     world.edit("nodes/athens.yaml", ["machine", "arch"], "aarch64")
     prepare(world)
-    assert "cannot query 127.0.0.1" in add(world, "blog", *ON_ATHENS, code=1).stderr
+    offline = add(world, "blog", *ON_ATHENS, code=1).stderr
+    assert "cannot query 127.0.0.1" in offline and "gitmesh image update" not in offline
     assert_unchanged(world)
     prepare(world, registry)
     assert "does not exist" in add(world, "blog", *ON_ATHENS, code=1).stderr
