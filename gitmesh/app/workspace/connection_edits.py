@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -9,17 +11,18 @@ from gitmesh.core.model.isolation import NO_OUTBOUND, Isolation
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.resolve.connections import outbound_problem, target_problem
 
+_KEYS = ("connects", "connects+", "connects-", "outbound", "outbound+", "outbound-")
 _EVERYWHERE = ("0.0.0.0/0", "::/0")
 
 
 def is_connection_key(module: Module, key: str) -> bool:
     """Return whether `set` treats `key` as one of these keys. A requirement with that name has priority."""
-    return key.removesuffix("+") in ("connects", "outbound") and key not in module.requires
+    return key in _KEYS and key not in module.requires
 
 
 def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> MeshEdit:
-    """Return the edit that replaces a list, extends it if `key` ends in `+`, or removes it for None."""
-    mesh, name = draft.checkout.mesh, key.removesuffix("+")
+    """Return an edit that sets a list, changes it if `key` ends in `+` or `-`, or removes it for None."""
+    mesh, name = draft.checkout.mesh, key.rstrip("+-")
     assignment = mesh.assignments[id_]
     if value is None or (key, value) == ("outbound", "any"):
         draft.drop([name])
@@ -27,6 +30,9 @@ def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> 
 
     if (key, value) == ("outbound", NO_OUTBOUND):
         draft.put([name], [])
+    elif key.endswith("-"):
+        current = assignment.connects if name == "connects" else assignment.outbound or ()
+        draft.put([name], _without_entries(name, current, value))
     else:
         entries = _valid_entries(mesh, name, value)
         if key == "connects+":
@@ -38,13 +44,29 @@ def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> 
     notes = []
     if name == "outbound" and mesh.isolation is Isolation.REPORT:
         notes.append("warning: other traffic is only reported until mesh.yaml sets `isolation: enforce`")
+    if key == "outbound+" and assignment.outbound is None:
+        notes.append("warning: other addresses stay reachable; to allow only these, use `=` instead of `+=`")
+    if key == "outbound" and "route" in mesh.modules[assignment.module].provides:
+        notes.append("warning: certificates from an authority outside these ranges cannot be renewed")
     return draft_edit(draft, id_, notes)
 
 
-def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
-    """Return the items of a list, or of text with commas. Raises `UsageError`."""
+def _split_entries(value: Json) -> list[str]:
+    """Return the items of a list, or of text with commas."""
     items = value if isinstance(value, list) else str(value).strip("[]").split(",")
-    entries = [str(each).strip() for each in items]
+    return [str(each).strip() for each in items]
+
+
+def _without_entries(name: str, current: Sequence[str], value: Json) -> list[str]:
+    removed = _split_entries(value)
+    for entry in removed:
+        if entry not in current:
+            raise UsageError(f"`{name}` has no entry `{entry}`; its entries: {', '.join(current) or 'none'}")
+    return [each for each in current if each not in removed]
+
+
+def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
+    entries = _split_entries(value)
     for entry in entries:
         if not entry:
             raise UsageError(f"`{name}` has an empty entry\n  to remove the key, pass --unset {name}")

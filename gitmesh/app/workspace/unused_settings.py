@@ -8,6 +8,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.oidc_client import CLIENT_ID
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
 from gitmesh.core.resolve.connections import target_problem
@@ -23,7 +24,7 @@ def unused_setting_warnings(checkout: Checkout, resolution: Resolution, now: int
     """Return one warning per ineffective setting, however many assignments share it."""
     mesh = resolution.mesh
     found = (*_unknown_names(mesh, read_spreads(checkout)), *_inapplicable_settings(resolution, now))
-    found += tuple(_ineffective_connections(mesh))
+    found += (*_ineffective_connections(mesh), *_unused_clients(mesh))
     by_place = {at: (message, fix) for at, message, fix in found}
     return [
         Refusal(Code.SETTING_UNUSED, mesh.dropped_in.get(at, at).file, message, at, answers=(fix,))
@@ -73,6 +74,18 @@ def _ineffective_connections(mesh: Mesh) -> Iterator[_Finding]:
             )
         if any(run.plain.get("network") == "host" for run in mesh.modules[each.module].runs):
             yield at, "containers on the host's network are not filtered", Fix("remove `network: host`")
+
+
+def _unused_clients(mesh: Mesh) -> Iterator[_Finding]:
+    for each in mesh.assignments.values():
+        for name, requirement in mesh.modules[each.module].requires.items():
+            key = f"{name}.{CLIENT_ID}"
+            if key in each.values and requirement.optional and not each.opts_into(name):
+                yield (
+                    each.at.child("values", key),
+                    f"`{name}` is not enabled, so this client is not used",
+                    Fix("enable it", f"gitmesh assign {each.id} --use {name}"),
+                )
 
 
 def _label_uses(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[tuple[At, str, str]]:

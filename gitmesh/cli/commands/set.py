@@ -104,7 +104,7 @@ def set_value(
 
     `connects` lists what the service may reach besides its providers, such as `gitea`, `postgres:sql` or
     `node:athens:22`. `outbound` limits traffic that leaves the mesh: `none`, `any` or address ranges. To
-    extend either list, write `+=`, as in `connects+=gitea`.
+    add or remove entries, write `+=` or `-=`, as in `connects+=gitea`.
 
     With --mesh or --label, the value is shared and written to values/NAME.yaml. An assignment's own
     value overrides a label's value, which overrides the mesh's value.

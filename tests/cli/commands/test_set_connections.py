@@ -49,6 +49,8 @@ def test_lists_are_replaced_extended_and_removed() -> None:
         "connects=ap",
         "connects=app:sql",
         "connects=",
+        "connects-=app",
+        "outbound-=192.0.2.7",
         "connects=node:rome:22",
         "outbound=example.org",
         "outbound=none --mesh",
@@ -79,3 +81,20 @@ def test_overriding_a_spread_keeps_its_limits(mesh: Path) -> None:
     write_mesh(mesh, {"spreads/gate.yaml": "module: gate\nevery: true\noutbound: []\nconnects: [app]\n"})
     gate = gate_after("set gate@sparta env.TZ=UTC")
     assert (gate.spread, gate.connects, gate.outbound) == (None, ("app",), ())
+
+
+def test_single_entries_are_removed() -> None:
+    gate_after("set gate connects=app,caddy outbound=192.0.2.7")
+    gate_after("unassign app@athens")
+    assert gate_after("set gate connects-=app").connects == ("caddy",)
+    assert gate_after("set gate outbound-=192.0.2.7").outbound == ()
+
+
+@pytest.mark.parametrize(
+    ("words", "warns"),
+    [("caddy outbound=none", True), ("gate outbound+=192.0.2.7", True), ("gate outbound=none", False)],
+)
+def test_surprising_outbound_limits_are_pointed_out(mesh: Path, words: str, warns: bool) -> None:
+    with (mesh / "mesh.yaml").open("a") as settings:
+        settings.write("\nisolation: enforce\n")
+    assert ("warning:" in gitmesh("set", *words.split()).output) is warns
