@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from pathlib import Path
+
 import pytest
 
+from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.await_deployment import Outcome, outcome_of
 from gitmesh.app.nodes.sync_rounds import Goal, Round, _relevant_causes
+from gitmesh.app.remove_node.waits import RemovalWaits
 from gitmesh.cli.output.sync import describe_verdict
 from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.report.causes import Cause, causes_of
@@ -121,3 +126,28 @@ def test_verdict_suggests_a_command_for_the_delaying_service():
 
 def test_hint_keeps_the_selected_names() -> None:
     assert "gitmesh sync web\n" in describe_verdict(Outcome.TIMED_OUT, [STARTING], ["web"])
+
+
+def failed_deploy(awaited: set[str]) -> Round:
+    """Return a round in which the controller's job has failed while another node is offline."""
+    job = Condition("gitmesh-controller@delphi", Reason.JOB_FAILED, "", Severity.FAILED, since=1)
+    nodes = [NodeStatus("delphi", 1, conditions=[job]), NodeStatus("sparta", 0, conditions=[UNREACHABLE])]
+    main = Condition(MAIN, Reason.AWAITS_DEPLOY, "")
+    status = MeshStatus("hellas", 1, "", nodes, conditions=[main], controller=job.subject)
+    return Round(status, causes_of(status), awaited, {})
+
+
+def test_failed_deploy_ends_the_wait_once_the_job_has_run_again() -> None:
+    assert outcome_of(failed_deploy({"delphi"})) is None
+    assert outcome_of(failed_deploy(set())) is Outcome.FAILED
+
+
+def test_removal_stops_at_the_first_failed_deploy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def rounds(*_: object) -> Iterator[Round]:
+        yield failed_deploy(set())
+        pytest.fail("the removal kept waiting")
+
+    monkeypatch.setattr("gitmesh.app.nodes.await_deployment.sync_rounds", rounds)
+    monkeypatch.setattr("gitmesh.app.remove_node.waits.open_mesh", lambda _: None)
+    with pytest.raises(CommandError, match="gitmesh-controller@delphi"):
+        RemovalWaits(tmp_path, 120, print).running(["web@athens"], "delphi")

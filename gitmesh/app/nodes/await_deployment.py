@@ -14,7 +14,7 @@ from msgspec import Struct
 from gitmesh.app.nodes.access import ssh_prefix_lookup
 from gitmesh.app.nodes.sync_rounds import Goal, Round, is_deployed, sync_rounds
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.report.causes import fold_causes, subject_node
 from gitmesh.report.overview import Overview, describe_cause, render
@@ -106,6 +106,8 @@ def outcome_of(round_: Round, remaining: Sequence[str] | None = None) -> Outcome
         return Outcome.AWAITS_APPROVAL
     if remaining == [] and is_deployed(round_.status):
         return Outcome.HEALTHY
+    if _has_deploy_failed(round_):
+        return Outcome.FAILED
 
     conditions = round_.conditions
     skipped = round_.unreachable if remaining is None else {}
@@ -130,6 +132,13 @@ def outcome_of(round_: Round, remaining: Sequence[str] | None = None) -> Outcome
     if not conditions and any(node_of(each) not in skipped for each in round_.leaving):
         return None
     return Outcome.INCOMPLETE if conditions or round_.leaving else Outcome.HEALTHY
+
+
+def _has_deploy_failed(round_: Round) -> bool:
+    """Return whether the controller's failed job has run again without deploying main."""
+    if round_.awaited or node_of(round_.status.controller) in round_.unreachable:
+        return False
+    return any(each.condition.reason is Reason.JOB_FAILED and MAIN in each.concerns for each in round_.causes)
 
 
 def _needs_operator(condition: Condition, round_: Round) -> bool:

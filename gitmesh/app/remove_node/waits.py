@@ -50,6 +50,7 @@ class RemovalWaits(Struct, frozen=True):
 
     def running(self, ids: Collection[str], old: str | None = None) -> None:
         """Wait until the services run, and a deployment records that their data has left the node `old`."""
+        self.deployed()  # without the patience that services need
         next_probe, advice = monotonic() + _PROBE_SECONDS, list[str]()
 
         def remaining(round_: Round) -> list[str]:
