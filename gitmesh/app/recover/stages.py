@@ -236,8 +236,10 @@ class MeshRecovery(Struct, frozen=True):
 
     def _push(self, subject: str) -> None:
         clone = OperatorClone(self.folder)
-        if clone.git("status", "--porcelain"):
-            clone.commit(_TITLE + subject, ["."])
+        # The operator may have put a key file in the clone between two runs.
+        tracked = clone.git("ls-files", "-z").split("\0")
+        if paths := clone.uncommitted() & {*tracked, *open_mesh(self.folder, quiet=True).files}:
+            clone.commit(_TITLE + subject, paths)
         if clone.unpushed() and not push_main(clone):
             self.plan.commit = clone.git("rev-parse", "HEAD")
             self.plan.save(self.folder)

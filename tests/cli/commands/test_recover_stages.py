@@ -260,7 +260,9 @@ def test_lost_controller_is_replaced_from_a_clone_with_a_protected_main(
         assert proposals, (result.output, result.exception)
         git(mesh.bare, "update-ref", "refs/heads/main", *proposals)
         git(mesh.bare, "update-ref", "-d", *proposals)
+        (mesh.mesh / "stray-key").write_text("private")
 
+    assert "stray-key" not in git(mesh.bare, "ls-tree", "--name-only", "main")
     after, checkout = mesh.trusted_root().roles, open_mesh(mesh.mesh).fetched()
     assert after.vault == before.vault and after.deployer.keys != before.deployer.keys
     assert checkout.deployed_commit() == git(mesh.bare, "rev-parse", "main")
