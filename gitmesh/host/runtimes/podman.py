@@ -10,23 +10,12 @@ import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from threading import Lock
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.declaration import ContainerSpec, Declaration, qualify_image
-from gitmesh.core.model.health import (
-    SETTLE_SECONDS,
-    Health,
-    HealthState,
-    HttpCheck,
-    TcpCheck,
-    health_check_of,
-    health_from_uptime,
-    health_timeout,
-)
-from gitmesh.core.model.health_hosts import host_at_local_edge
+from gitmesh.core.model.declaration import Declaration, qualify_image
+from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below
@@ -37,16 +26,8 @@ from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.installation import known_origin
 from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.markers import expectations
-from gitmesh.host.node.port_probe import Address, PortProbe, Reply, probe_ports
-from gitmesh.host.node.programs import (
-    ContainerError,
-    await_start,
-    await_starts,
-    podman,
-    run,
-    stop_container,
-    systemctl,
-)
+from gitmesh.host.node.port_probe import PortProbe
+from gitmesh.host.node.programs import ContainerError, await_start, podman, run, stop_container, systemctl
 from gitmesh.host.runtimes import manual_changes, mounts, podman_state, subnets, traffic_switch
 from gitmesh.host.runtimes.base import (
     APPLIED_SINCE_BOOT,
@@ -58,13 +39,14 @@ from gitmesh.host.runtimes.base import (
     text_file,
 )
 from gitmesh.host.runtimes.boot_secrets import keep_out_of_swap
+from gitmesh.host.runtimes.container_cache import ContainerCache
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener, enter_container
-from gitmesh.host.runtimes.container_probe import listening_address, probe
 from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
 from gitmesh.host.runtimes.guard.install import load_guard
+from gitmesh.host.runtimes.health_prober import HealthProber
 from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.init_job_runner import (
     JobPendingError,
@@ -75,22 +57,11 @@ from gitmesh.host.runtimes.init_job_runner import (
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result, forget_failure, is_frequent
 from gitmesh.host.runtimes.job_units import job_files
-from gitmesh.host.runtimes.last_run import (
-    current_lines,
-    last_lines,
-    last_run,
-    last_run_seconds,
-    restart_times,
-)
+from gitmesh.host.runtimes.last_run import current_lines, last_lines, last_run, restart_times
 from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, receives_ipv6
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
-from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeTarget
-from gitmesh.host.runtimes.port_forwarding import (
-    blocked_ports,
-    firewall_drops,
-    forwarded_ports,
-    reset_stranded_connections,
-)
+from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot
+from gitmesh.host.runtimes.port_forwarding import firewall_drops, forwarded_ports, reset_stranded_connections
 from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.signals import send_signal
 from gitmesh.host.runtimes.units import (
@@ -128,17 +99,13 @@ class PodmanRuntime:
         self._owner = MeshOwner(declaration.mesh, declaration.name, expectations(declaration), origin)
         self._printer = printer
         self._units = InstalledUnits(root, self._owner)
-        self._containers: tuple[PodmanContainer, ...] | None = None
-        self._cached_details: Mapping[str, ContainerDetails] | None = None
+        self._containers = ContainerCache(self._owner, booting=not root.exists(APPLIED_SINCE_BOOT))
+        self._prober = HealthProber(declaration, self._owner, self._units, self._containers)
         self._cached_dns_failures: Mapping[str, DnsFailure] | None = None
         self._missing_nat: Collection[NatClient] | None = None
         self._clashing: Collection[str] | None = None
         self._public = self._bridged = self._reconnected = False
         self._ipv6_pids: tuple[int, ...] = ()
-        self._state_lock = Lock()
-        self._booting = not root.exists(APPLIED_SINCE_BOOT)
-        self._probed: list[ProbeTarget] = []
-        self._published: dict[Address, Reply] = {}
         self._is_isolated = False
         self._image_deadline = 0.0
         self._job_images: set[str] = set()
@@ -268,11 +235,11 @@ class PodmanRuntime:
 
         A stopped container gets an empty identity, which matches no declaration.
         """
-        found = [each for each in self._list_containers() if each.assignment == assignment]
+        found = [each for each in self._containers.listed() if each.assignment == assignment]
         stopped = {each.container: "" for each in found if not each.runs}
         running = {each.container: self._current_identity(each) for each in found if each.runs}
         # After a node rename, the same services run containers labelled with the old assignment.
-        names = {each.name for each in self._running_containers()}
+        names = {each.name for each in self._containers.running()}
         # systemd cannot restart a container whose image is missing, because only a pull fetches images.
         starting = {
             name: identity
@@ -287,7 +254,7 @@ class PodmanRuntime:
 
     def overruled(self, assignment: str) -> str:
         """Describe a manual pause, stop or override of the assignment and how to undo it, or return ""."""
-        for each in self._list_containers():
+        for each in self._containers.listed():
             if each.assignment == assignment and each.paused:
                 return f"{each.name} was paused manually; to resume, run: podman unpause {each.name}"
         return self._units.overruled(assignment)
@@ -307,7 +274,7 @@ class PodmanRuntime:
 
     def runs(self, assignment: str, container: str) -> bool:
         """Return whether the container is running now."""
-        return self._find_running(assignment, container) is not None
+        return self._containers.find_running(assignment, container) is not None
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """Return whether a running container has the directory currently at `location` mounted.
@@ -316,7 +283,7 @@ class PodmanRuntime:
         since.
         """
         for name, container in filled.containers.items():
-            instance = self._find_running(filled.id, name)
+            instance = self._containers.find_running(filled.id, name)
             for path, mount in container.spec.mounts.items():
                 if instance is not None and is_at_or_below(mount.location, location):
                     outside = self._root.stat(mount.location)
@@ -326,31 +293,11 @@ class PodmanRuntime:
                         return True
         return False
 
-    def _list_containers(self) -> tuple[PodmanContainer, ...]:
-        """Return the mesh's containers, cached. After a boot, first wait for starts in progress."""
-        if self._booting:
-            # A container that starts between this listing and the end of the pull would mix an old unit with
-            # new files.
-            self._booting = False
-            await_starts(self._owner.name)
-        if self._containers is None:
-            self._containers = podman_state.list_containers(self._owner.mesh)
-        return self._containers
-
-    def _running_containers(self) -> list[PodmanContainer]:
-        return [each for each in self._list_containers() if each.runs]
-
     def _clear_cache(self) -> None:
         """Discard the cached container and unit state after a start or stop."""
-        self._containers = self._cached_details = self._cached_dns_failures = self._missing_nat = None
+        self._containers.clear()
+        self._cached_dns_failures = self._missing_nat = None
         self._units.clear_cache()
-
-    def _find_running(self, assignment: str, container: str) -> PodmanContainer | None:
-        own_key = (assignment, container)
-        instance = (
-            each for each in self._running_containers() if (each.assignment, each.container) == own_key
-        )
-        return next(instance, None)
 
     def _current_identity(self, running: PodmanContainer) -> str:
         """Return the identity recorded at the container's last reload, or else at its creation."""
@@ -363,7 +310,7 @@ class PodmanRuntime:
         """Stop the container's service, and remove any instance that the service did not manage."""
         instance = [
             each
-            for each in self._list_containers()
+            for each in self._containers.listed()
             if (each.assignment, each.container) == (assignment, container)
         ]
         self._clear_cache()
@@ -407,7 +354,7 @@ class PodmanRuntime:
 
     def candidate_health(self, filled: FilledAssignment, slot: str) -> Health:
         """Check the slot at its own address, and trigger a check that podman runs."""
-        instance = self._find_running(filled.id, slot)
+        instance = self._containers.find_running(filled.id, slot)
         if instance is not None and instance.tried:
             run("podman", "healthcheck", "run", instance.id)
             self._clear_cache()
@@ -424,7 +371,7 @@ class PodmanRuntime:
 
     def has_connections(self, assignment: str, slot: str) -> bool:
         """Return whether the slot has an inbound TCP connection."""
-        instance = self._find_running(assignment, slot)
+        instance = self._containers.find_running(assignment, slot)
         return instance is not None and traffic_switch.has_inbound_connections(instance.pid)
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
@@ -512,7 +459,7 @@ class PodmanRuntime:
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Remount each of the container's files that was replaced on the host."""
         self.fetch_for_jobs(filled)  # a job's image may change alone, and the next boot needs it
-        instance = self._find_running(filled.id, container)
+        instance = self._containers.find_running(filled.id, container)
         if instance is None:
             return
         try:
@@ -529,7 +476,7 @@ class PodmanRuntime:
 
     def reconnect(self, filled: FilledAssignment, container: str) -> str:
         """Restore the container's NAT rules, DNS or IPv6. Return the name of the restored part, or ""."""
-        instance = self._find_running(filled.id, container)
+        instance = self._containers.find_running(filled.id, container)
         if instance is None:
             return ""
         switched = self._restore_switch(filled, instance)
@@ -573,7 +520,7 @@ class PodmanRuntime:
         if not self._reconnected:
             self._reconnected = True
             # podman fails for containers in the host network but continues with the others.
-            run("podman", "network", "reload", *(each.id for each in self._running_containers()))
+            run("podman", "network", "reload", *(each.id for each in self._containers.running()))
             self._clear_cache()
             self._restore_switch(filled, instance)  # the bridge may be new
             if not self._missing_network_part(filled, instance):
@@ -586,31 +533,19 @@ class PodmanRuntime:
 
         Another program on the DNS port is ignored: a reload would fail halfway and leave no network at all.
         """
-        clients = podman_state.nat_clients(self._container_details())
+        clients = podman_state.nat_clients(self._containers.details())
         if self._missing_nat is None:
             self._missing_nat = clients_without_rules(clients.values())
         lacks_rules = clients.get(instance.id) in self._missing_nat and mounts.has_mounts(instance.pid)
-        if lacks_rules or self._blocked_ports(filled.containers[instance.container].spec, instance):
+        if lacks_rules or self._prober.blocked_ports(filled.containers[instance.container].spec, instance):
             return "podman's rules in the firewall"
         silent = self._dns_failures().get(filled.id) is DnsFailure.SILENT
         return "podman's name server" if silent and podman_state.has_name_server() else ""
 
-    def _blocked_ports(self, spec: ContainerSpec, instance: PodmanContainer) -> list[Address]:
-        """Probe the container's published ports, and return those whose traffic does not reach it."""
-        ports = forwarded_ports(spec, self._declaration.address)
-        replies = probe_ports(ports)
-        self._published |= replies
-        # When a container exits, podman removes its rules before releasing its ports.
-        if all(each is Reply.OPEN for each in replies.values()) or not mounts.has_mounts(instance.pid):
-            return []
-        with self._state_lock:
-            address = self._probe_address(spec, 0, instance)
-        return blocked_ports(replies, ports, address)
-
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Remount changed files, send the reload signal or command, and record the new identity."""
         self.refresh(filled, container)
-        instance = self._find_running(filled.id, container)
+        instance = self._containers.find_running(filled.id, container)
         if instance is None:
             raise ContainerError("the container is not running")
         if "signal" in how:
@@ -626,59 +561,7 @@ class PodmanRuntime:
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
         """Run the module's health check once, then probe the container's published ports."""
-        unit = self._owner.service(filled.id, container)
-        spec = filled.containers[container].spec
-        # The first thread fills the cache for all others.
-        with self._state_lock:
-            instance = self._find_running(filled.id, container)
-            restarts = self._units.restarts(unit)
-            runs = [
-                job
-                for job in init_jobs_before(filled, container)
-                if self._units.is_activating(job_service_name(self._owner, filled.id, job))
-            ]
-        if instance is None:
-            return (
-                Health(HealthState.STARTING, job_running_message(runs[0]), Reason.AWAITS_JOB)
-                if runs
-                else last_run(unit)
-            )
-        uptime = int(time.time()) - instance.since
-        before = (
-            last_run_seconds(unit) if restarts and SETTLE_SECONDS <= uptime < health_timeout(spec) else None
-        )
-        if before is not None and uptime > 2 * before:
-            restarts = 0  # it has run much longer than last time, so the cause of the crash is fixed
-        health = self._run_health_check(filled, container, instance, uptime, restarts)
-        if health.works:
-            dead = ", ".join(f"{address}:{port}" for address, port in self._blocked_ports(spec, instance))
-            why = f"traffic to {dead} does not reach the container"
-            return Health(HealthState.UNHEALTHY, why, Reason.PORT_BLOCKED) if dead else health
-        if restarts and uptime < SETTLE_SECONDS:
-            return last_run(unit)  # a crash loop, observed between two exits
-        if uptime >= health_timeout(spec) or instance.tried == HealthState.UNHEALTHY:
-            return replace(health, reason=Reason.UNHEALTHY)
-        return replace(health, lines=last_run(unit).lines) if restarts else health
-
-    def _run_health_check(
-        self, filled: FilledAssignment, container: str, instance: PodmanContainer, uptime: int, restarts: int
-    ) -> Health:
-        """Return health from a port probe (kept for the snapshot), podman's last check, or uptime."""
-        spec = filled.containers[container].spec
-        check = health_check_of(spec)
-        if isinstance(check, HttpCheck):
-            host = filled.spec.health_hosts.get(container) or host_at_local_edge(self._declaration, spec)
-            check = replace(check, host=host)
-        if isinstance(check, HttpCheck | TcpCheck):
-            with self._state_lock:
-                address = self._probe_address(spec, check.port, instance)
-            how = (check.path, check.https, check.host) if isinstance(check, HttpCheck) else ()
-            self._probed.append(ProbeTarget(address, check.port, *how))
-            return probe(check, address)
-        if instance.tried:
-            why = "the health check is failing" if instance.tried == HealthState.UNHEALTHY else ""
-            return Health(HealthState(instance.tried), why)
-        return health_from_uptime(uptime, restarts, health_timeout(spec))
+        return self._prober.health(filled, container)
 
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return the times of the latest automatic restarts from the journal."""
@@ -720,10 +603,12 @@ class PodmanRuntime:
         """Yield notes on manual unit changes and on image health checks that podman does not run."""
         yield from self._units.manual_change_notes(filled.id)
         for name, container in filled.containers.items():
-            instance = self._find_running(filled.id, name) if container.spec.health == "image" else None
+            instance = (
+                self._containers.find_running(filled.id, name) if container.spec.health == "image" else None
+            )
             if (
                 instance is not None
-                and not self._container_details().get(instance.id, ContainerDetails()).has_check
+                and not self._containers.details().get(instance.id, ContainerDetails()).has_check
             ):
                 yield (
                     f"{name} has no health check, because its image has no HEALTHCHECK or is in OCI format, "
@@ -766,7 +651,7 @@ class PodmanRuntime:
         assignments = {}
         for filled in running:
             for name, container in filled.containers.items():
-                if container.spec.needs_ipv6 and (instance := self._find_running(filled.id, name)):
+                if container.spec.needs_ipv6 and (instance := self._containers.find_running(filled.id, name)):
                     assignments[instance.pid] = filled.id
         self._ipv6_pids = tuple(assignments)
         if failed := sorted({id_ for pid, id_ in assignments.items() if not receives_ipv6(pid)}):
@@ -779,14 +664,14 @@ class PodmanRuntime:
 
     def snapshot(self) -> PodmanSnapshot:
         """Return the state that this pull observed, for the next pull to compare."""
-        clients = podman_state.nat_clients(self._container_details())
+        clients = podman_state.nat_clients(self._containers.details())
         return PodmanSnapshot(
             mesh=self._owner.mesh,
             name=self._owner.name,
-            containers=self._list_containers(),
+            containers=self._containers.listed(),
             units=self._units.known,
-            answered=tuple(self._probed),
-            published=tuple(PortProbe(*at, reply) for at, reply in sorted(self._published.items())),
+            answered=tuple(self._prober.probed),
+            published=tuple(PortProbe(*at, reply) for at, reply in sorted(self._prober.published.items())),
             lookups=tuple(self._dns_lookups().values()),
             public=self._public,
             bridged=self._bridged,
@@ -797,18 +682,8 @@ class PodmanRuntime:
             ),
         )
 
-    def _probe_address(self, spec: ContainerSpec, port: int, instance: PodmanContainer) -> str:
-        """Return the address at which to probe the container's `port`."""
-        own = self._container_details().get(instance.id, ContainerDetails()).address
-        return listening_address(spec, port, own, self._declaration.address)
-
-    def _container_details(self) -> Mapping[str, ContainerDetails]:
-        if self._cached_details is None:
-            self._cached_details = podman_state.inspect_containers(self._running_containers())
-        return self._cached_details
-
     def _dns_lookups(self) -> dict[str, Lookup]:
-        return podman_state.dns_lookups(self._running_containers(), self._container_details())
+        return podman_state.dns_lookups(self._containers.running(), self._containers.details())
 
     def _dns_failures(self) -> Mapping[str, DnsFailure]:
         """Return the DNS failure of each assignment whose containers cannot resolve names."""
