@@ -81,6 +81,13 @@ def check_runs(app: App) -> None:
         scenario.check_first_visit(app)
 
 
+def check_new_installation(app: App) -> None:
+    check_runs(app)
+    scenario = load_scenario(app.module)
+    if hasattr(scenario, "check_health"):
+        scenario.check_health(app)
+
+
 def check_restores(app: App) -> None:
     scenario, text = load_scenario(app.module), f"note{secrets.token_hex(8)}"
     scenario.write(app, text)
@@ -101,7 +108,7 @@ def check_single_sign_on(app: App) -> None:
     check_runs(app)
 
 
-CHECKS = {"runs": check_runs, "restores": check_restores, "single-sign-on": check_single_sign_on}
+CHECKS = {"runs": check_new_installation, "restores": check_restores, "single-sign-on": check_single_sign_on}
 
 
 @pytest.mark.parametrize(
@@ -135,7 +142,10 @@ def test_image_updates_only_an_older_wordpress(
         echo '# marked' | tee -a {" ".join(core | own)}
     """
     app.exec("wordpress", "sh", "-ec", simulate_version)
+    php = ("wordpress", "php", "-r")
+    app.exec(*php, "require 'wp-load.php'; update_option('db_version', 53496);")  # WordPress 6.0
     app.site.sh("gitmesh restart wordpress && gitmesh sync")
+    app.exec(*php, "require 'wp-load.php'; exit(get_option('db_version') == $wp_db_version ? 0 : 1);")
     marked = app.exec("wordpress", "grep", "-rl", "# marked$").split()
     assert set(marked) == (own if is_updated else own | core)
     assert (installed not in app.exec("wordpress", "cat", "wp-includes/version.php")) == is_updated

@@ -37,7 +37,9 @@ containers:
       /config: data
     publish: [http]
     stop: {within: 240s}
-    health: {http: {port: http, path: /manifest.json}, within: 10m}
+    # After a configuration error, recovery mode serves the interface but runs no automations. It also omits
+    # the built-in Marketplace, whose redirect needs no sign-in.
+    health: {http: {port: http, path: /hacs}, within: 10m}
     when:
       radio:
         mounts:
