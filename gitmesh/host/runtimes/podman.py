@@ -46,6 +46,7 @@ from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
 from gitmesh.host.runtimes.guard.install import load_guard
+from gitmesh.host.runtimes.guard.port_rules import is_protected
 from gitmesh.host.runtimes.health_prober import HealthProber
 from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.init_job_runner import (
@@ -106,7 +107,7 @@ class PodmanRuntime:
         self._clashing: Collection[str] | None = None
         self._public = self._bridged = self._reconnected = False
         self._ipv6_pids: tuple[int, ...] = ()
-        self._is_isolated = False
+        self._is_guarded = False
         self._image_deadline = 0.0
         self._job_images: set[str] = set()
         self._foreign_containers = ForeignContainers(root, declaration.mesh)
@@ -172,7 +173,7 @@ class PodmanRuntime:
         """
         if filled.containers[container].spec.starts_first:
             traffic_switch.require_nft()
-        self._require_isolation()
+        self._require_guard(filled)
         image = filled.containers[container].spec.image
         self._fetch_image(image)
         self.fetch_for_jobs(filled)
@@ -180,11 +181,12 @@ class PodmanRuntime:
         if not self._installed_unit(filled.id, container):
             self._foreign_containers.check(filled, container)
 
-    def _require_isolation(self) -> None:
-        """Fail before a running container stops, if systemd would refuse to start its successor."""
-        if self._declaration.isolation is Isolation.ENFORCE and not self._is_isolated:
+    def _require_guard(self, filled: FilledAssignment) -> None:
+        """Fail before a running container stops, if the rules that its successor needs do not load."""
+        needs_rules = self._declaration.isolation is Isolation.ENFORCE or is_protected(filled.spec)
+        if needs_rules and not self._is_guarded:
             load_guard(self._root)
-            self._is_isolated = True
+            self._is_guarded = True
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
         """Download the images of jobs that declare their own."""
