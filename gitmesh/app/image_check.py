@@ -20,7 +20,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Filler, UnfilledHoleError, reveal_text
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.installation import Installation, read_installation
-from gitmesh.host.pull.image_check import INTERVAL_SECONDS, ImageCheckState
+from gitmesh.host.pull.image_check import INTERVAL_SECONDS, RETRY_SECONDS, ImageCheckState
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.fetch import last_accepted
@@ -43,7 +43,9 @@ def check_images(root: Path, now: int) -> None:
             return
         state = ImageCheckState.load(files) or ImageCheckState(now)
         try:
-            state = ImageCheckState(now + INTERVAL_SECONDS, _query(installed, bundle, state.findings))
+            findings = _query(installed, bundle, state.findings)
+            delay = RETRY_SECONDS if any(each.problem for each in findings) else INTERVAL_SECONDS
+            state = ImageCheckState(now + delay, findings)
         except (CommandError, RepoError) as error:
             state = replace(state, problem=error.message)
         state.save(files)

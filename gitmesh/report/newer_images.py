@@ -30,13 +30,15 @@ def with_findings(
 
 
 def image_notes(status: MeshStatus) -> Iterator[str]:
-    """Yield at most two notes: the modules with a routine update, and those that could not be checked."""
+    """Yield one note each for the modules with a routine update, a major update and a failed check."""
     findings: list[ImageFinding] = []
     for node in status.nodes:
         for id_ in sorted(node.assignments.keys() & status.services.keys()):
             findings += status.services[id_].newer.values()
     if outdated := sorted({each.module for each in findings if each.update}):
         yield f"newer images are available for {join_with_and(outdated)}: gitmesh image update"
+    if major := sorted({each.module for each in findings if each.major}):
+        yield f"major or unsupported updates exist for {join_with_and(major)}: gitmesh image outdated"
     if problems := {each.module: each.problem for each in findings if each.problem}:
         modules = sorted(problems)
         yield f"could not check {join_with_and(modules)} for newer images: {safe(problems[modules[0]])}"

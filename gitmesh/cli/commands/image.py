@@ -28,6 +28,7 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
 from gitmesh.cli.pr_option import pr_option
@@ -83,7 +84,7 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
     Each image moves to the latest version of the same variant, such as -alpine. Unless you pass --major, it
     keeps its major version and stays within the `versions` that its module supports.
     """
-    _run_lookups(repo, modules, partial(update_image, major=major), form, writes=True)
+    _run_lookups(repo, modules, partial(update_image, major=major), form, writes=True, asks=True)
 
 
 @image.command("set", epilog="Example: gitmesh image set notes 1.4.2")
@@ -113,13 +114,13 @@ def set_tag(module: str, tag: str, containers: tuple[str, ...], repo: Path | Non
 
 
 def _run_lookups(
-    repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool
+    repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool, asks: bool = False
 ) -> None:
     with report_errors_as(form):
         before = open_for_images(repo)
         modules = [whole_module(before, each) if writes else module_of(each) for each in modules]
         lines = list(module_images(before, modules))
-    _report_lookups(before, lines, lookup, form, modules=modules, writes=writes)
+    _report_lookups(before, lines, lookup, form, modules=modules, writes=writes, asks=asks)
 
 
 def _report_lookups(
@@ -130,19 +131,27 @@ def _report_lookups(
     *,
     modules: Sequence[str],
     writes: bool,
+    asks: bool = False,
 ) -> None:
-    """Look up and print the images, saving updates if `writes`. Exit with 1 if a lookup fails."""
+    """Look up and print the images, saving updates if `writes`. Exit with 1 if a lookup fails.
+
+    If `asks`, a user in a terminal must confirm risky updates.
+    """
     with report_errors_as(form):
         with progress_line() as on_progress:
             found = look_up_images(before, lines, lookup, on_progress)
         changes = updated_definitions(before, found) if writes else {}
+        if form != "json":
+            _print_lookups(found, modules, writes=writes)
+            is_risky = any(each.risks and each.line.file in changes for each in found.updates)
+            if asks and is_risky and is_interactive():
+                click.confirm("Update anyway?", abort=True)
         write_changes(before, changes)
     after = before.with_files(changes)
     if form == "json":
         document = edit_result_json([(path, "changed") for path in changes], after.resolve()[1], after.files)
         click.echo(as_json.dump({**document, "images": list(_lookups_json(found))}))
     else:
-        _print_lookups(found, modules, writes=writes)
         if lookup is complete_image and not changes and not found.errors:
             click.echo("if you edited a tag, specify its module: gitmesh image pin NAME")
         for path in changes:

@@ -18,7 +18,7 @@ from gitmesh.host.runtimes.download import inherited_environment
 
 STATE_FILE = f"{HOME}/image-check.json"
 INTERVAL_SECONDS = 7 * 86400
-_RETRY_SECONDS = 86400
+RETRY_SECONDS = 86400
 _FIRST_DELAY_SECONDS = 3600
 """A new or recovered node needs the registries' rate limits for its downloads."""
 
@@ -59,7 +59,7 @@ def follow_image_check(node: LocalNode, result: PullResult, *, is_enabled: bool)
         was_clock_ahead = state.due > node.now + 2 * INTERVAL_SECONDS
         if (state.due <= node.now or was_clock_ahead) and has_systemd(node.root.path):
             # Saved first, so that a check that dies is not repeated by every pull.
-            replace(state, due=node.now + _RETRY_SECONDS).save(node.root)
+            replace(state, due=node.now + RETRY_SECONDS).save(node.root)
             _start_unit()
 
 

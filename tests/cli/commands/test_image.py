@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 from unittest.mock import Mock
 
+import click
 import jsonschema
 import pytest
 
@@ -334,3 +335,15 @@ def test_override_that_edits_only_the_tag_of_a_catalogue_image_is_reported(mesh,
     run("image", "pin", "notes")
     assert new in (mesh / override).read_text()
     assert "image-differs" not in run("check", "--format", "json")
+
+
+@pytest.mark.parametrize("accepts", [True, False])
+def test_a_terminal_confirms_a_risky_update_before_it_is_written(mesh, registry, monkeypatch, accepts):
+    old = registry.push("example/notes:1.4.8", created="2025-05-01")
+    registry.push("example/notes:1.90.0", created="2023-10-01")
+    file = write_notes_module(mesh, f":1.4.8@{old}")
+    monkeypatch.setattr("gitmesh.cli.commands.image.is_interactive", lambda: True, raising=False)
+    monkeypatch.setattr("click.confirm", Mock(side_effect=None if accepts else click.Abort))
+    done = gitmesh("image", "update", "notes")
+    assert done.stderr.count("2023-10-01") == 1
+    assert ("1.90.0" in file.read_text(), done.exit_code == 0) == (accepts, accepts)

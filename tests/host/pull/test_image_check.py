@@ -40,6 +40,7 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
 
     with serving(tmp_path) as registry:
         registry.push("library/postgres:17.90")
+        registry.push("library/postgres:18.1")
         world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
         world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
         world.edit("mesh.yaml", ["check-images"], True)
@@ -47,7 +48,8 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
         before = world.pull("delphi")
         check()
     assert updates(world) == {"postgres": "17.90"}
-    assert "gitmesh image update" in output(world, "status")
+    status = output(world, "status")
+    assert "gitmesh image update" in status and "gitmesh image outdated" in status
     output(world, "overview", tmp_path / "site")
     assert "17.90" in (tmp_path / "site/index.html").read_text()
 
@@ -80,5 +82,8 @@ def test_only_the_vault_node_starts_checks(world, monkeypatch):
         return systemd_run.call_count
 
     assert [starts_after(each) for each in (0, HOUR, HOUR, DAY)] == [0, 1, 0, 1]
+    check_images(world.root("delphi"), world.now)  # tests cannot reach the registries
+    assert [starts_after(each) for each in (HOUR, DAY)] == [0, 1]
+    monkeypatch.setattr("gitmesh.app.image_check.find_newer_images", lambda *_: ())
     check_images(world.root("delphi"), world.now)
     assert [starts_after(each) for each in (6 * DAY, DAY)] == [0, 1]
