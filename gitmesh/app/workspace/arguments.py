@@ -282,7 +282,12 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
             f"`{module.name}` has no setting `{key}`, because its module defines the images",
             f"gitmesh image set {module.name} TAG",
         )
-    hint = did_you_mean(key, list(settable)) or f"; available: {_quote_names(settable) or 'none'}"
+    if key == "isolation":
+        raise UsageError("`isolation` applies to the whole mesh; set it in mesh.yaml")
+    hint = (
+        did_you_mean(key, [*settable, "connects", "outbound"])
+        or f"; available: {_quote_names(settable) or 'none'}"
+    )
     if key.partition(".")[2] in OPTIONS and not has_options(mesh.contracts.get("route")):
         hint += "\nroute options need the current contracts/route.yaml; run: gitmesh catalogue update caddy"
     elif re.match("[A-Z_]", key) and key.lower() not in settable:

@@ -6,9 +6,12 @@ from collections.abc import Sequence
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.isolation import NO_OUTBOUND, Isolation
 from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.connections import outbound_problem, target_problem
 
 _KEYS = ("connects", "connects+", "connects-", "outbound", "outbound+", "outbound-")
@@ -48,7 +51,25 @@ def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> 
         notes.append("warning: other addresses stay reachable; to allow only these, use `=` instead of `+=`")
     if key == "outbound" and "route" in mesh.modules[assignment.module].provides:
         notes.append("warning: certificates from an authority outside these ranges cannot be renewed")
+    if key == "outbound" and _uses_external_sign_on(draft.checkout, id_):
+        notes.append("warning: sign-on fails unless `outbound` includes the identity provider's addresses")
     return draft_edit(draft, id_, notes)
+
+
+def _uses_external_sign_on(checkout: Checkout, id_: str) -> bool:
+    """Return whether the service is or uses an OpenID Connect provider that has no site in the mesh."""
+    resolution, _ = checkout.resolve()
+    services = {id_}
+    for each in resolution.bindings.values():
+        if each.consumer.id == id_ and each.contract.name == "oidc":
+            services.add(each.by)
+    for service in services:
+        module = checkout.mesh.modules[module_of(service)]
+        if provision := module.provides.get("oidc"):
+            routes = {name for name, each in module.requires.items() if each.contract == "route"}
+            if not any(each.requirement in routes for each in references(provision.serves.get("issuer", ()))):
+                return True
+    return False
 
 
 def _split_entries(value: Json) -> list[str]:

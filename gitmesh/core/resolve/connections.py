@@ -58,6 +58,9 @@ def target_problem(mesh: Mesh, text: str) -> tuple[str, Fix] | None:
     An unknown name is not refused, so that it never blocks the removal of a service or node.
     """
     target = parse_target(text)
+    service, _, number = text.partition(":")
+    if number.isdigit() and isinstance(named := parse_target(service), ServiceTarget):
+        target = ServiceTarget(named.module, named.node, number)  # so that the fix lists the ports' names
     if target is None:
         return _TARGET_FORMS, Fix("for example: gitea, postgres:sql or node:athens:22")
     if target.node and target.node not in mesh.nodes:
@@ -77,7 +80,9 @@ def target_problem(mesh: Mesh, text: str) -> tuple[str, Fix] | None:
     if not ports:
         return f"`{target.module}` has no port for other services", Fix("add a port to its module")
     if target.port and target.port not in ports:
-        return f"`{target.module}` publishes no port `{target.port}`", suggest(target.port, ports, "port")
+        return f"`{target.module}` publishes no port named `{target.port}`", suggest(
+            target.port, ports, "port"
+        )
     return None
 
 

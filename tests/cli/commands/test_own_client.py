@@ -88,3 +88,11 @@ def test_bundled_provider_takes_no_own_client(world, monkeypatch):
     add_provider(world, monkeypatch, "sso")
     world.edit(APP, ["values", "sso.client-id"], "news")
     assert refusals() == {Code.KEY_UNKNOWN}
+
+
+@pytest.mark.parametrize(("provider", "warns"), [("sso-external", True), ("sso", False)])
+def test_outbound_limit_warns_about_an_external_provider(world, monkeypatch, provider, warns):
+    add_provider(world, monkeypatch, provider)
+    world.edit("mesh.yaml", ["isolation"], "enforce")
+    for service in ("miniflux", provider):
+        assert ("sign-on" in run(f"set {service} outbound=none").output) is warns

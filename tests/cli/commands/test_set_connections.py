@@ -98,3 +98,17 @@ def test_surprising_outbound_limits_are_pointed_out(mesh: Path, words: str, warn
     with (mesh / "mesh.yaml").open("a") as settings:
         settings.write("\nisolation: enforce\n")
     assert ("warning:" in gitmesh("set", *words.split()).output) is warns
+
+
+@pytest.mark.parametrize(
+    ("words", "hint"),
+    [
+        ("connects+=caddy:2019", "`metrics`"),
+        ("connect=app", "`connects`"),
+        ("connect+=app", "`connects`"),
+        ("isolation=enforce", "mesh.yaml"),
+    ],
+)
+def test_a_near_miss_names_the_alternative(words: str, hint: str) -> None:
+    done = gitmesh("set", "gate", words)
+    assert done.exit_code == 2 and hint in done.output
