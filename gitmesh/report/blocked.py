@@ -45,9 +45,11 @@ def _explain(blocked: BlockedConnection, record: Record) -> tuple[str, str, str]
         if ip_address(blocked.address).is_link_local:
             advice = f"this address may reveal the server's cloud credentials; {advice}"
         return f"{blocked.address} ({port})", advice, f"outbound+={blocked.address}"
+    # The address shows if another device is mistaken for the node.
+    place = f"{blocked.address}, {port}"
     for id_, entry in record.assignments.items():
         for name, number in entry.ports.items():
             if number == blocked.port and node_of(id_) == blocked.node:
-                return f"{id_} ({port})", advice, f"connects+={id_}:{name}"
+                return f"{id_} ({place})", advice, f"connects+={id_}:{name}"
     own_port = format_target(Destination(blocked.node, blocked.port, blocked.protocol))
-    return f"the node {blocked.node} ({port})", advice, f"connects+={own_port}"
+    return f"the node {blocked.node} ({place})", advice, f"connects+={own_port}"

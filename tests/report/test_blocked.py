@@ -44,3 +44,9 @@ def test_malformed_fields_never_reach_a_command(field: str) -> None:
 
 def test_notes_are_bounded() -> None:
     assert len(notes(*(replace(BLOCKED, port=port) for port in range(1, 500)))) == MAX_BLOCKED
+
+
+@pytest.mark.parametrize("node", ["athens", "sparta"])
+def test_note_shows_the_address_that_counts_as_a_node(node: str) -> None:
+    (note,) = notes(replace(BLOCKED, node=node))
+    assert BLOCKED.address in note

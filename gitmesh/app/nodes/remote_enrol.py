@@ -24,9 +24,11 @@ from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write_changes
 from gitmesh.core.model.format_keys import KeyGate, KeyScope
 from gitmesh.core.model.format_versions import formats_of
-from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
+from gitmesh.core.model.mesh import Mesh, Node
 from gitmesh.core.model.remotes import KeyRole
 from gitmesh.host.node.installation import SSH_FILES
+from gitmesh.host.node.interfaces import PRINT_INTERFACES, stable_addresses
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
@@ -72,7 +74,7 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     if arch := _detect_architecture(host):
         with edit_errors(file.path):
             file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
-    file = with_ipv6_setting(after, file, host)
+    file = with_network_settings(after, file, host)
     enrolled = file.check(checkout).mesh.nodes[file.name].keys
     write_changes(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:
@@ -105,16 +107,25 @@ def _detect_architecture(host: str) -> str:
     return last if re.fullmatch(r"[a-z0-9_]{1,32}", last) else ""
 
 
-def with_ipv6_setting(checkout: Checkout, file: NodeFile, host: str) -> NodeFile:
-    """Enable IPv6 for a new public node if `host` has it, and disable it for a replacement that lacks it."""
+def with_network_settings(checkout: Checkout, file: NodeFile, host: str) -> NodeFile:
+    """Record the addresses of `host`, replacing those of an earlier machine, and choose its IPv6 setting."""
     try:
-        survey = Survey(Route(host), parse_facts(ShellStep(host, IPV6_SURVEY).run()))
+        output = ShellStep(host, f"{PRINT_INTERFACES}\n{IPV6_SURVEY}").run()
     except CommandError:
         return file  # keep the enrolment
-    mesh, node = checkout.mesh, checkout.mesh.nodes[file.name]
+    mesh, addresses = checkout.mesh, stable_addresses(output)
+    gate = KeyGate(formats_of(mesh.gitmesh, checkout.record), mesh.gitmesh)
+    file = file.drop(INTERFACE_ADDRESSES)
+    if addresses and gate.allows(KeyScope.NODE, INTERFACE_ADDRESSES):
+        file = file.put({INTERFACE_ADDRESSES: addresses})
+    return _with_ipv6_setting(mesh, file, Survey(Route(host), parse_facts(output)), gate)
+
+
+def _with_ipv6_setting(mesh: Mesh, file: NodeFile, survey: Survey, gate: KeyGate) -> NodeFile:
+    """Enable IPv6 for a new public node that has it, and disable it for a replacement that lacks it."""
+    node = mesh.nodes[file.name]
     address = survey.one("ipv6")
     if node.keys is None:
-        gate = KeyGate(formats_of(mesh.gitmesh, checkout.record), mesh.gitmesh)
         is_possible = node.ipv6 is None and gate.allows(KeyScope.NODE, "ipv6") and not mesh.behind_proxy
         if is_possible and should_enable_ipv6(survey, node.public, mesh.domain):
             warn(f"note: the public ports of {node.name} will also be open on IPv6, at {address}")

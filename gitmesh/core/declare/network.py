@@ -27,12 +27,16 @@ def published_network(resolution: Resolution) -> Network:
     if not can_read(resolution.formats, V0_4):
         return network
     ports, exposure = _public_ports(resolution), {}
+    private_addresses = set(network.hosts.values())
     for name, node in sorted(resolution.mesh.nodes.items()):
         endpoint_host = (node.endpoint or "").rpartition(":")[0].strip("[]")
         addresses = {node.public or "", endpoint_host} - {"", node.address}
+        # Two sites can use the same LAN address. A path to one node must not open a port of the other.
+        addresses |= set(node.interface_addresses or ()) - private_addresses
+        exposed = NodeExposure(tuple(sorted(addresses)), tuple(sorted(ports[name])), node.interface_addresses)
         # A revoked node's public address may belong to its replacement or to a stranger.
-        if node.state != "revoked" and (addresses or ports[name]):
-            exposure[name] = NodeExposure(tuple(sorted(addresses)), tuple(sorted(ports[name])))
+        if node.state != "revoked" and exposed != NodeExposure():
+            exposure[name] = exposed
     return replace(network, exposure=exposure)
 
 

@@ -42,7 +42,13 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "check-images": V0_4,
         "isolation": V0_4,
     },
-    KeyScope.NODE: {"wireguard": V0_2, "ipv6": V0_4, "state": V0_4, "successor": V0_4},
+    KeyScope.NODE: {
+        "wireguard": V0_2,
+        "ipv6": V0_4,
+        "state": V0_4,
+        "successor": V0_4,
+        "interface-addresses": V0_4,
+    },
     KeyScope.ASSIGNMENT: {
         "from": V0_2,
         "fresh": V0_2,

@@ -14,6 +14,7 @@ from msgspec import Struct
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.ids import NAME
 
+INTERFACE_ADDRESSES = "interface-addresses"
 NO_OUTBOUND = "none"
 MAX_PORT = 65535
 MAX_BLOCKED = 32
@@ -85,10 +86,12 @@ def format_target(target: ServiceTarget | Destination) -> str:
 
 
 class NodeExposure(Struct, frozen=True):
-    """A node's public `addresses` or host names, and the `ports` that every service may connect to."""
+    """A node's further `addresses` or host names, and the `ports` that every service may connect to."""
 
     addresses: tuple[str, ...] = ()
     ports: tuple[Port, ...] = ()
+    interface_addresses: tuple[str, ...] | None = None
+    """The node file's list, which that node compares with its interfaces."""
 
 
 class BlockedConnection(Struct, frozen=True):

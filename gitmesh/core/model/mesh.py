@@ -428,6 +428,8 @@ class Node(Struct, frozen=True):
     """Whether the revocation was planned, so that the node's secrets do not count as exposed."""
     successor: str | None = None
     """The node that takes over during `gitmesh node remove`."""
+    interface_addresses: tuple[str, ...] | None = None
+    """The machine's IP addresses, which isolation treats as this node. None if they were never recorded."""
 
     @property
     def is_member(self) -> bool:

@@ -10,6 +10,7 @@ from gitmesh.core.definition.provides import edge_api_locations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.image_check import CHECK_IMAGES
+from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Module, ProviderKind
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.model.schedule import RELEASE
@@ -38,6 +39,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if node := next((each for each in mesh.nodes.values() if each.ipv6), None):
         at = node.at.child("ipv6")
         yield from gate.check(KeyScope.NODE, "ipv6", f"node {node.name}", "the node uses IPv6", at)
+    if node := next((each for each in mesh.nodes.values() if each.interface_addresses is not None), None):
+        use, at = "the node lists its addresses", node.at.child(INTERFACE_ADDRESSES)
+        yield from gate.check(KeyScope.NODE, INTERFACE_ADDRESSES, f"node {node.name}", use, at)
     if node := next((each for each in mesh.nodes.values() if each.retired), None):
         at = node.at.child("state")
         yield from gate.check(KeyScope.NODE, "state", f"node {node.name}", "the node is retired", at)

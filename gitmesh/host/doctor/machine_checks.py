@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.fsops import RootDir
 from gitmesh.host.doctor.examine import (
     Check,
     DoctorContext,
@@ -26,6 +27,7 @@ from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, program_in, unit_
 from gitmesh.host.node.firewall import allow_dns_command, blocking_rules
 from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in
 from gitmesh.host.node.isolation import is_local_address
+from gitmesh.host.pull.address_drift import address_drift
 from gitmesh.host.pull.manual_pull import last_manual_pull
 from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
@@ -248,6 +250,17 @@ def check_ipv6(context: DoctorContext) -> Iterator[Finding]:
             yield problem_finding("IPv6", message, "sudo gitmesh pull")
 
 
+def check_interface_addresses(context: DoctorContext) -> Iterator[Finding]:
+    """Check that the other nodes know this machine's addresses, if they enforce isolation."""
+    declaration = context.declaration()
+    if declaration is None:
+        return
+    with RootDir(context.root) as root:
+        drift = address_drift(root, declaration)
+    if drift:
+        yield warning_finding("interfaces", drift.message(), "ip -brief address")
+
+
 def check_name_server(context: DoctorContext) -> Iterator[Finding]:
     """Check that containers can resolve each other's names and external names."""
     declaration = context.declaration()
@@ -380,6 +393,7 @@ CHECKS: Mapping[str, Check] = {
     "podman": check_podman,
     "firewall": check_firewall,
     "IPv6": check_ipv6,
+    "interfaces": check_interface_addresses,
     "name server": check_name_server,
     "boot": check_boot,
     "SELinux": check_selinux,

@@ -9,6 +9,7 @@ from ipaddress import ip_address
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import address_fix
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
+from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import REVOKED_STATES, Json, Keys, Node, Pause
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.wireguard import PREFIX, is_endpoint, network_of
@@ -19,6 +20,7 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
     is_retired = state == "retired"
     if state in REVOKED_STATES:
         state = "revoked"
+    listed = settings.get(INTERFACE_ADDRESSES)
     return Node(
         name=name,
         at=At(file),
@@ -40,6 +42,7 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
         ipv6=settings.get("ipv6"),
         retired=is_retired,
         successor=settings.get("successor"),
+        interface_addresses=None if listed is None else tuple(map(_normalise_address, listed)),
     )
 
 
@@ -67,6 +70,7 @@ def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[R
             yield _node_refusal(
                 name, message, At(file, (key,), value=True), "use an address such as 10.7.0.11"
             )
+    yield from _check_interface_addresses(name, file, settings.get(INTERFACE_ADDRESSES, ()))
     if _is_unusable_address(address := settings.get("address", "")):
         message = f"{address} is not a usable host address, so ports cannot be published on it"
         yield _node_refusal(
@@ -98,6 +102,13 @@ def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[R
         yield _node_refusal(
             name, message, At(file, ("ports",)), "use a range such as {from: 31000, to: 31999}"
         )
+
+
+def _check_interface_addresses(name: str, file: str, listed: Iterable[str]) -> Iterator[Refusal]:
+    for index, text in enumerate(listed):
+        if not FORMATS["ipv4"][1](text) and not FORMATS["ipv6"][1](text):
+            at = At(file, (INTERFACE_ADDRESSES, index), value=True)
+            yield _node_refusal(name, "expected one IP address", at, "use an address such as 192.168.1.7")
 
 
 def _is_unusable_address(text: str) -> bool:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.keys.node_token import NodeFile
-from gitmesh.app.nodes.remote_enrol import with_ipv6_setting
+from gitmesh.app.nodes.remote_enrol import with_network_settings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.format_versions import V0_3, V0_4
 from gitmesh.core.model.refusal import Code
@@ -48,7 +48,7 @@ def test_enrolment_follows_the_machine(
 ) -> None:
     checkout = mesh_with(laptop, release, f"public: 203.0.113.7\n{lines}")
     (laptop.ssh / "says").write_text(f"Welcome\nipv6 {ADDRESS}\n" if has_ipv6 else "Welcome\n")
-    file = with_ipv6_setting(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
+    file = with_network_settings(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
     assert file.check(checkout).mesh.nodes["delphi"].ipv6 is setting
 
 
@@ -83,6 +83,23 @@ def test_hidden_machine_needs_an_aaaa_record(laptop: Laptop, public: str, facts:
     checkout = mesh_with(laptop, V0_4, f"public: {public}\n")
     (laptop.ssh / "says").write_text(f"ipv6 {ADDRESS}\n{facts}\n")
     file = NodeFile("delphi", checkout.files[NODE])
-    assert with_ipv6_setting(checkout, file, HOST) == file
+    assert with_network_settings(checkout, file, HOST) == file
     laptop.names.add(ADDRESS)
-    assert with_ipv6_setting(checkout, file, HOST).check(checkout).mesh.nodes["delphi"].ipv6
+    assert with_network_settings(checkout, file, HOST).check(checkout).mesh.nodes["delphi"].ipv6
+
+
+@pytest.mark.parametrize(
+    ("release", "lines", "recorded"),
+    [
+        (V0_4, "", (ADDRESS,)),
+        (V0_4, f"{KEYS}interface-addresses: ['{OTHER}']\n", (ADDRESS,)),
+        (V0_3, "", None),
+    ],
+)
+def test_enrolment_records_the_addresses(
+    laptop: Laptop, release: str, lines: str, recorded: tuple[str] | None
+) -> None:
+    checkout = mesh_with(laptop, release, lines)
+    (laptop.ssh / "says").write_text(f"Welcome\n2: eth0    inet6 {ADDRESS}/64 scope global\n")
+    file = with_network_settings(checkout, NodeFile("delphi", checkout.files[NODE]), HOST)
+    assert file.check(checkout).mesh.nodes["delphi"].interface_addresses == recorded

@@ -15,6 +15,7 @@ from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.repo.load.nodes import check_node
 from tests.core.resolve.test_routes import APP, CONTAINER, GATE, GATE_FILE, base, codes, resolved
 
 ROUTE = "caddy > app@athens:31000"
@@ -147,3 +148,26 @@ def test_unknown_protocol_does_not_decode(port: Port | Destination) -> None:
     assert decode(type(port), encode(port)) == port
     with pytest.raises(DecodeError):
         decode(type(port), encode(port) | {"protocol": "$(true)"})
+
+
+def athens_with(*addresses: str) -> dict[str, str]:
+    path = "nodes/athens.yaml"
+    return {path: f"{base()[path]}\ninterface-addresses: {json.dumps(addresses)}\n"}
+
+
+def test_interface_addresses_belong_to_their_node() -> None:
+    at_another_site = resolved({}).mesh.nodes["sparta"].address
+    resolution = resolved({}, athens_with("192.168.1.7", "2001:DB8::7", at_another_site))
+    exposure = build_declarations(resolution)["sparta"].exposure
+    assert exposure["athens"].addresses == ("192.168.1.7", "2001:db8::7", "athens.example.org")
+
+
+def test_interface_addresses_need_their_format() -> None:
+    files = mesh_file(release="0.3.0") | athens_with("192.168.1.7")
+    assert codes(resolved({}, files)) == [Code.RELEASE_NEEDED]
+
+
+@pytest.mark.parametrize("text", ["192.168.1.0/24", "nas.example.org", "2001:db8::7%eth0"])
+def test_interface_addresses_are_single_addresses(text: str) -> None:
+    settings = {"address": "10.7.0.1", "interface-addresses": [text]}
+    assert [each.code for each in check_node("athens", "nodes/athens.yaml", settings)] == [Code.SCHEMA]

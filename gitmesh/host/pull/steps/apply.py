@@ -22,6 +22,7 @@ from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.memory import secrets_on_disk_warnings
 from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.pull.address_drift import address_drift
 from gitmesh.host.pull.guarded_specs import guarded_specs, with_running_paths
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
@@ -67,6 +68,7 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
     _relay_ports(node, runtime, bundle.declaration)  # early, because visitors or a new edge need the ports
     releases = None
     if runtime.starts_containers:
+        remarks += _address_remarks(node, bundle.declaration)
         runner = SystemdReleaseRunner(node.root, bundle.declaration)
         problem = partial(provider_problem, bundle.declaration, bundle.values)
         releases = ReleaseJobs(node.root, runtime, runner, problem, node.now)
@@ -130,6 +132,14 @@ def _guard_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) ->
         return Notes(remarks=install_guard(node.root, running))
     except (ContainerError, OSError) as error:
         return Notes(failed=[ApplyFailure("nftables", f"cannot close the private ports: {error}")])
+
+
+def _address_remarks(node: LocalNode, declaration: Declaration) -> list[str]:
+    try:
+        drift = address_drift(node.root, declaration)
+    except (ContainerError, OSError) as error:
+        return [f"cannot list this node's addresses: {error}"]
+    return [drift.message()] if drift and not drift.may_be_intended else []
 
 
 def _relay_ports(node: LocalNode, runtime: Runtime, declaration: Declaration) -> list[ApplyFailure]:
