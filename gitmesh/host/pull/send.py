@@ -91,8 +91,10 @@ class Sender(Struct, frozen=True):
 
     def _take_report_request(self) -> bool:
         """Return whether the operator has asked for blocked connections, and there are any."""
-        was_requested = self.node.root.remove(REPORT_REQUEST)
-        return was_requested and bool(blocked_connections(self.node.root, self.newest.declaration))
+        if not self.node.root.exists(REPORT_REQUEST):
+            return False
+        self.node.root.remove(REPORT_REQUEST)
+        return bool(blocked_connections(self.node.root, self.newest.declaration))
 
     def _next_seq(self, last: SentDocument) -> int:
         """Return a sequence number higher than that of `last`.

@@ -16,7 +16,6 @@ from itertools import chain
 from msgspec import Struct
 
 from gitmesh.core.data.copy_commands import DatabaseServer
-from gitmesh.host.adapters.postgres_session import verifier
 from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
     DumpSelection,
@@ -174,6 +173,9 @@ class PostgresLoad:
         return self.dump.remarks() if self._restriction else (*self.dump.remarks(), _OLD_CLIENT_WARNING)
 
     def _run_as_application(self, script: Iterable[bytes]) -> None:
+        # Every pull imports this module, and few need the database driver.
+        from gitmesh.host.adapters.postgres_session import verifier
+
         login = LoadLogin(self._owner + STAGING_SUFFIX)
         stored = verifier(login.password).text()
         drop = f'DROP ROLE IF EXISTS "{login.name}"'
