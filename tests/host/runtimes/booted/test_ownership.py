@@ -8,6 +8,7 @@ import tarfile
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.catalogue.bundled import without_newer_keys
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, DirectorySpec, MountSpec
@@ -86,6 +87,7 @@ containers: {{app: {{image: 'a/b:1@sha256:{"0" * 64}', mounts: {{/data: data}}}}
     assert refusals == ()
     directory = build_declarations(resolution)["athens"].assignments["app@athens"].directories["data"]
     assert codec.encode(directory).keys() == {"location"}
-    _, refusals = opened.with_files({"mesh.yaml": drop(opened.files["mesh.yaml"], ["gitmesh"])}).resolve()
+    older = without_newer_keys(opened.files) | {"mesh.yaml": drop(opened.files["mesh.yaml"], ["gitmesh"])}
+    _, refusals = opened.with_files(older).resolve()
     assert {each.code.value for each in refusals} == {"release-needed"}
     assert [each.subject for each in refusals] == ["app.data", "module caddy"]
