@@ -183,10 +183,12 @@ def _check_ref(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None:
 
 
 def _refuse_unknown_requirement(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None:
+    cause = checker.missing_requirement_cause(ref.requirement)
     if ref.requirement in RETIRED_PREFIXES:
         message = f"the syntax `${{{ref.requirement}:…}}` is no longer supported"
         fix = retired_fix(str(ref), checker.module.requires)
-        checker.refuse(Code.RETIRED_FORM, str(ref), message, usage.where, fix)
+        root = "" if fix.edits else cause  # merging would drop the edits of the other references
+        checker.refuse(Code.RETIRED_FORM, str(ref), message, usage.where, fix, root=root)
         return
     checker.refuse(
         Code.REFERENCE_UNKNOWN,
@@ -194,7 +196,7 @@ def _refuse_unknown_requirement(checker: ModuleChecker, usage: ModuleText, ref: 
         f"the module has no requirement `{ref.requirement}`",
         usage.where,
         suggest(ref.requirement, checker.module.requires, "requirement", ("${", ":")),
-        root=checker.missing_requirement_cause(ref.requirement),
+        root=cause,
     )
 
 

@@ -82,7 +82,8 @@ def check(kind: str, file: str, value: Json) -> list[Refusal]:
         value = [] if schema(kind).get("type") == "array" else {}
     if _fast_validator(kind).is_valid(value):
         return []
-    errors, whole_values = root_violations(_detailed_validator(kind).iter_errors(value), value)
+    violations = _outside_invalid_keys(list(_detailed_validator(kind).iter_errors(value)))
+    errors, whole_values = root_violations(violations, value)
     refusals = {refusal for error in errors for refusal in _violation_refusals(file, error)}
     refusals |= {
         _schema_refusal(file, keys, message, _SEE_SCHEMA.format(kind))
@@ -210,6 +211,15 @@ def _other_file_hint(keys: tuple[str | int, ...]) -> str:
         if len(keys) == 1 and keys[0] in schema(kind)["properties"]:
             return f"if you meant the {kind}'s setting, move it to {file}; otherwise "
     return ""
+
+
+def _outside_invalid_keys(errors: Sequence[Violation]) -> Iterator[Violation]:
+    """Skip the violations in the value of an invalid key, which may belong in another map (B10)."""
+    invalid = {(*error.absolute_path, error.instance) for error in errors if _is_key_name_error(error)}
+    for error in errors:
+        keys = tuple(error.absolute_path)
+        if invalid.isdisjoint(keys[: depth + 1] for depth in range(len(keys))):
+            yield error
 
 
 def _is_key_name_error(error: Violation) -> bool:
