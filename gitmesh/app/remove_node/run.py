@@ -121,7 +121,7 @@ class NodeRemoval(Struct, kw_only=True):
         is_empty = not (removal.services or removal.roles or removal.merged)
         title = f"Retire {self.old}" if is_empty else f"Move the services of {self.old}"
         if not find_proposal(self.clone.folder, title):
-            self.waits.deployed()  # the record must know where all data is
+            self.waits.recorded(self.old)  # the record must know where all data is
             removal = self._read()
             preview = preview_removal(removal)
             if is_empty and self.to:

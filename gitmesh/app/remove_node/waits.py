@@ -45,8 +45,14 @@ class RemovalWaits(Struct, frozen=True):
             expected = "its alarm is expected, because the next run publishes the approval"
             raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, f"{_APPROVE} --wait 0", expected)
 
-    def deployed(self) -> None:
-        self._reach(Goal(remaining=lambda _: []))
+    def deployed(self) -> Round:
+        return self._reach(Goal(remaining=lambda _: [])).last
+
+    def recorded(self, node: str) -> None:
+        """Wait until main is deployed, and record the node's transfers that have ended since then."""
+        round_ = self.deployed()
+        if self._has_transfers(node):
+            self._run_controller(round_)
 
     def running(self, ids: Collection[str], old: str | None = None) -> None:
         """Wait until the services run, and a deployment records that their data has left the node `old`."""
@@ -60,11 +66,9 @@ class RemovalWaits(Struct, frozen=True):
                     advice = self._lost_successor_advice(round_, old)
                     next_probe = monotonic() + _PROBE_SECONDS
                 return ["the nodes have not finished this stage yet", *advice]
-            checkout = open_mesh(self.folder).fetched()
-            if not any(old in each.spec.data_nodes for each in checkout.record.transfers.values()):
+            if not self._has_transfers(old):
                 return []
-            if controller := node_of(round_.status.controller):
-                ShellStep(route_in(checkout, controller), f"{START_DEPLOY} || true").run()
+            self._run_controller(round_)
             return ["no deployment has recorded the end of the transfers yet"]
 
         self._reach(Goal(ids, remaining, patience=_PATIENCE_SECONDS))
@@ -90,6 +94,14 @@ class RemovalWaits(Struct, frozen=True):
     def settled(self) -> WaitResult:
         """Wait as `gitmesh sync` does, and return the result even if something has failed."""
         return await_deployment(open_mesh(self.folder), Goal(), self.minutes, self.on_waiting)
+
+    def _has_transfers(self, node: str | None) -> bool:
+        transfers = open_mesh(self.folder).fetched().record.transfers
+        return any(node in each.spec.data_nodes for each in transfers.values())
+
+    def _run_controller(self, round_: Round) -> None:
+        if controller := node_of(round_.status.controller):
+            ShellStep(route_in(open_mesh(self.folder), controller), f"{START_DEPLOY} || true").run()
 
     def _lost_successor_advice(self, round_: Round, old: str) -> list[str]:
         """Return the way out if the new node is unreachable during a copy. Status takes minutes to notice."""

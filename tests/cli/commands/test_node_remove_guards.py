@@ -304,3 +304,24 @@ def test_early_uninstall_is_announced(world: World, monkeypatch: pytest.MonkeyPa
     assert not removing.preview().warnings
     monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", True)
     assert removing.preview().warnings
+
+
+@pytest.mark.parametrize("source", [OLD, "athens"])
+def test_removal_first_records_the_end_of_cancelled_transfers(
+    world: World, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    """A successor that was offline confirms a cancellation after the last deployment."""
+    git(world.mesh, "checkout", "HEAD~", "--", f"nodes/{OLD}.yaml")
+    world.commit_push()
+    checkout, result = Mock(), Mock(outcome=Outcome.HEALTHY)
+    checkout.fetched().record.transfers = {"t1": Mock()}
+    checkout.fetched().record.transfers["t1"].spec.data_nodes = {source, NEW}
+    result.last.status.controller = f"gitmesh-controller@{OLD}"
+    monkeypatch.setattr(waits, "open_mesh", lambda _: checkout)
+    monkeypatch.setattr(waits, "await_deployment", lambda *_: result)
+    monkeypatch.setattr(waits, "route_in", lambda _, node: node)
+    monkeypatch.setattr(waits, "ShellStep", step := Mock())
+    monkeypatch.setattr(run, "preview_removal", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        replace(command(world), to=NEW, waits=waits.RemovalWaits(world.mesh, 1, print)).run()
+    assert [each.args[0] for each in step.call_args_list] == ([OLD] if source == OLD else [])
