@@ -127,7 +127,7 @@ class RemovalWaits(Struct, frozen=True):
             raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, _APPROVE)
         if result.outcome is not Outcome.HEALTHY:
             state = "is still in progress" if result.outcome is Outcome.TIMED_OUT else "is stuck"
-            advice = "run the command again to continue, or add --cancel"
+            advice = "repeat the command to continue, or see docs/how-to/replace-server.md#if-something-fails"
             raise CommandError(f"the removal {state}\n\n{result.describe(self.folder)}\n\n{advice}")
         return result
 
