@@ -23,7 +23,7 @@ from gitmesh.repo.yaml.strict import strictly_equal
 
 _Keys = tuple[str, ...]
 _ASSIGNMENT_MAPS = ("values", "place")
-_ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants")
+_ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants", "connects", "outbound")
 _NODE_KEYS = ("labels", "ipv6")
 _MESH_KEYS = ("domain", "timezone", "behind-proxy")
 

@@ -89,6 +89,13 @@ def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> Non
     deploy(world)
 
 
+def test_connection_settings_are_undone_instead_of_an_older_change(world: World) -> None:
+    good = deploy(world, "set gitea@athens env.A=1 connects=node:athens:22")
+    deploy(world, "set gitea@athens outbound=none connects=node:athens:25")
+    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": []}
+    assert not changed_since(world, good)
+
+
 def test_repeating_never_returns_to_the_bad_version_unasked(world: World) -> None:
     first = git(world.mesh, "rev-parse", "HEAD")
     good, bad = (deploy(world, f"set gitea@athens env.A {each}") for each in "12")
