@@ -10,11 +10,11 @@ from itertools import zip_longest
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.isolation import MAX_BLOCKED, BlockedConnection, Isolation, NodeExposure, Port
+from gitmesh.core.model.isolation import MAX_BLOCKED, BlockedConnection, NodeExposure, Port
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.guard.addresses import node_addresses, with_resolved_names
-from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SETS
+from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SETS, REPORTED_SETS
 from gitmesh.host.runtimes.guard.nft_sets import Network, is_inside
 from gitmesh.host.runtimes.guard.script import BRIDGES
 from gitmesh.host.runtimes.nat_rules import GUARD_TABLE
@@ -28,6 +28,7 @@ class _RecordedPacket(Struct, frozen=True, order=True):
     address: str
     protocol: int
     port: int
+    enforced: bool
 
 
 def blocked_connections(root: RootDir, declaration: Declaration) -> tuple[BlockedConnection, ...]:
@@ -36,9 +37,9 @@ def blocked_connections(root: RootDir, declaration: Declaration) -> tuple[Blocke
         owners = _assignments_by_bridge(root, declaration.node)
         if declaration.isolation is None or not owners:
             return ()
-        packets = [each for each in _recorded_packets() if each.bridge in owners and each.port]
+        packets = [each for each in _latest_packets() if each.bridge in owners and each.port]
         resolved = with_resolved_names(root, declaration)
-        latest_first = list(_with_names(sorted(packets, reverse=True), owners, resolved))
+        latest_first = list(_with_names(packets, owners, resolved))
     except (ContainerError, OSError, ValueError, LookupError):  # the rest of the report matters more
         return ()
     by_assignment: dict[str, list[BlockedConnection]] = {}
@@ -58,13 +59,22 @@ def _assignments_by_bridge(root: RootDir, node: str) -> dict[str, str]:
     return found
 
 
+def _latest_packets() -> list[_RecordedPacket]:
+    """Return each connection's last attempt in either mode, latest first."""
+    latest: dict[tuple[str, str, int, int], _RecordedPacket] = {}
+    for each in sorted(_recorded_packets(), reverse=True):
+        latest.setdefault((each.bridge, each.address, each.protocol, each.port), each)
+    return list(latest.values())
+
+
 def _recorded_packets() -> Iterator[_RecordedPacket]:
-    for name in BLOCKED_SETS.values():
+    for name in (*BLOCKED_SETS.values(), *REPORTED_SETS.values()):
+        enforced = name in BLOCKED_SETS.values()
         listing = run("nft", "--json", "--numeric-protocol", "list", "set", "inet", GUARD_TABLE, name)
         for element in json.loads(listing.stdout)["nftables"][-1].get("set", {}).get("elem", ()):
             match element:
                 case {"elem": {"expires": expires, "val": {"concat": [bridge, address, protocol, port]}}}:
-                    yield _RecordedPacket(expires, bridge, address, protocol, port)
+                    yield _RecordedPacket(expires, bridge, address, protocol, port, enforced)
 
 
 def _with_names(
@@ -85,7 +95,7 @@ def _with_names(
             address=packet.address,
             port=packet.port,
             protocol=_PROTOCOLS[packet.protocol],
-            enforced=declaration.isolation is Isolation.ENFORCE,
+            enforced=packet.enforced,
             node=nodes.get(target),
             container_of=None if target in nodes else next(services, None),
         )

@@ -27,6 +27,8 @@ from gitmesh.host.runtimes.guard.nft_sets import (
 from gitmesh.host.runtimes.units import MeshOwner
 
 BLOCKED_SETS = {4: "blocked_ipv4", 6: "blocked_ipv6"}
+REPORTED_SETS = {4: "reported_ipv4", 6: "reported_ipv6"}
+"""Undeclared connections that succeeded. They must not count as blocked once the mesh enforces isolation."""
 BLOCKED_SET_SIZE = 4096
 _REMEMBERED = "25h"
 """Long enough to keep showing the connection of a daily job."""
@@ -141,9 +143,10 @@ class IsolationRules:
             yield "tcp flags & (syn | ack) != syn reject with tcp reset"
         else:
             yield "ct state new tcp flags & (syn | ack) != syn accept"
+        sets = BLOCKED_SETS if self._enforces else REPORTED_SETS
         # A rule stops at a full set, so the verdict has its own rule.
         for version, family in FAMILIES.items():
-            key, blocked = f"iifname . {family} daddr . {_PORT}", f"@{BLOCKED_SETS[version]}"
+            key, blocked = f"iifname . {family} daddr . {_PORT}", f"@{sets[version]}"
             yield f"{key} {blocked} update {blocked} {{ {key} }}"
             yield f"{_HAS_PORTS} {key} != {blocked} {_WITHIN_SHARE} add {blocked} {{ {key} }}"
         yield from ("reject with tcp reset", "reject") if self._enforces else ("accept",)
@@ -178,7 +181,7 @@ class IsolationRules:
 
 def _blocked_sets() -> Iterator[str]:
     yield f"  set shares {{ type ifname; flags dynamic; size {BLOCKED_SET_SIZE}; }}\n"
-    for version, name in BLOCKED_SETS.items():
+    for version, name in (*BLOCKED_SETS.items(), *REPORTED_SETS.items()):
         key = f"ifname . ipv{version}_addr . inet_proto . inet_service"
         limits = f"size {BLOCKED_SET_SIZE}; timeout {_REMEMBERED}"
         yield f"  set {name} {{ type {key}; flags dynamic, timeout; {limits}; }}\n"

@@ -223,6 +223,16 @@ def test_undeclared_connections_are_recorded(node: FilteringNode, mode: Isolatio
     assert not node.blocked()
 
 
+def test_connection_that_succeeded_is_not_reported_as_blocked(node: FilteringNode) -> None:
+    node.load(Isolation.REPORT)
+    node.socket("app", SPARTA).connect((SPARTA, 22))
+    node.load(Isolation.ENFORCE)
+    assert [each.enforced for each in node.blocked()] == [False]
+    with pytest.raises(ConnectionRefusedError):
+        node.socket("app", SPARTA).connect((SPARTA, 22))
+    assert [each.enforced for each in node.blocked()] == [True]
+
+
 def test_connection_is_no_longer_reported_once_it_is_allowed(node: FilteringNode) -> None:
     node.load(connects=(), outbound=())
     node.open_paths()
