@@ -22,7 +22,7 @@ class AddressDrift(Struct, frozen=True):
     unlisted: list[str]
     lost: list[str]
     may_be_intended: bool
-    """Whether the list only omits addresses, such as one that another site also uses."""
+    """Whether the operator emptied the list, for example because another site uses the same addresses."""
 
     def message(self) -> str:
         problems = []
@@ -47,4 +47,4 @@ def address_drift(root: RootDir, declaration: Declaration) -> AddressDrift | Non
     lost = [each for each in listed or () if each not in current]
     if not current or not (unlisted or lost):  # a machine without addresses is only offline
         return None
-    return AddressDrift(node, current, unlisted, lost, may_be_intended=listed is not None and not lost)
+    return AddressDrift(node, current, unlisted, lost, may_be_intended=listed == ())

@@ -57,6 +57,7 @@ def test_a_new_lease_changes_only_one_stable_address(root):
     [
         pytest.param(MESH, 1, 1, id="no list"),
         pytest.param(listing((FORMER, IPV6)), 1, 1, id="outdated"),
+        pytest.param(listing((LAN,)), 1, 1, id="gained an address"),
         pytest.param(listing(()), 0, 1, id="omitted on purpose"),
         pytest.param(listing((LAN, IPV6)), 0, 0, id="complete"),
         pytest.param(replace(MESH, exposure={"athens": NodeExposure((LAN, IPV6))}), 0, 0, id="other keys"),
