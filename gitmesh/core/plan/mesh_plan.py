@@ -25,6 +25,7 @@ from gitmesh.core.model.declaration import (
 from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
+from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record
@@ -151,7 +152,11 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
     rollout = with_warnings(plan_stages(new.mesh, deployed, snapshot, nodes, 0), deployed, snapshot)
     return MeshPlan(
         nodes=nodes,
-        everywhere=(*host_changes(_hosts(before_all), _hosts(new_nodes)), *_remote_steps(old.mesh, new)),
+        everywhere=(
+            *host_changes(_hosts(before_all), _hosts(new_nodes)),
+            *_interface_steps(old.mesh, new.mesh),
+            *_remote_steps(old.mesh, new),
+        ),
         secrets=(
             *_plan_secrets(
                 old_part,
@@ -209,6 +214,16 @@ def _snapshot(of: Resolution, declared: Mapping[str, Declaration], rest: Deploye
         )
 
     return Snapshot(assignments, lambda: of.record)
+
+
+def _interface_steps(old: Mesh, new: Mesh) -> Iterator[Step]:
+    """Yield the changes to the addresses that every node's firewall treats as a node."""
+    for name in sorted(old.nodes.keys() & new.nodes.keys()):
+        before, after = (set(mesh.nodes[name].interface_addresses or ()) for mesh in (old, new))
+        changes = [f"adds {each}" for each in sorted(after - before)]
+        changes += [f"removes {each}" for each in sorted(before - after)]
+        if changes:
+            yield Step(Verb.CHANGE_NODE, f"{INTERFACE_ADDRESSES} of {name}", tuple(changes))
 
 
 def _remote_steps(old: Mesh, new: Resolution) -> Iterator[Step]:

@@ -171,3 +171,10 @@ def test_interface_addresses_need_their_format() -> None:
 def test_interface_addresses_are_single_addresses(text: str) -> None:
     settings = {"address": "10.7.0.1", "interface-addresses": [text]}
     assert [each.code for each in check_node("athens", "nodes/athens.yaml", settings)] == [Code.SCHEMA]
+
+
+def test_changed_interface_addresses_are_planned() -> None:
+    old, new = (resolved({}, athens_with("192.168.1.7", each)) for each in ("2001:db8::6", "2001:db8::7"))
+    (step,) = plan_mesh(old, new).everywhere
+    assert (step.verb, step.why) == (Verb.CHANGE_NODE, ("adds 2001:db8::7", "removes 2001:db8::6"))
+    assert not plan_mesh(new, new).everywhere
