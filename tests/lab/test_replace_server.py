@@ -140,7 +140,8 @@ def offer_sign_on(scene: Scene) -> None:
     lab, laptop = scene.lab, scene.lab[LAPTOP]
     module = shutil.copytree(module_folder("sso"), laptop.home / "sso") / "module.yaml"
     for reference, image in select_images("sso").items():
-        pushed = push_image(scene.enclosure, lab.folder, reference.partition("@")[0].partition("/")[2], image)
+        name = reference.partition("@")[0].partition("/")[2]
+        pushed = push_image(scene.enclosure, lab.folder, f"sso/{name}", image)  # keeps the edge's Caddy tag
         module.write_text(module.read_text().replace(reference, pushed))
     laptop.run("mount", "--bind", "/root/sso", str(module_folder("sso")))
     laptop.shell("echo 127.0.0.1 localhost > /etc/hosts")
