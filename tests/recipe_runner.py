@@ -19,7 +19,7 @@ from pathlib import Path
 
 from gitmesh.trust.root import open_root
 from tests.host.settled_mesh import copy_of
-from tests.images.local_registry import confine_skopeo
+from tests.images.local_registry import SKOPEO_SETTINGS, confine_skopeo
 from tests.real import PROJECT
 from tests.trust.ssh_operators import operator
 from tests.world import NODES, World, git
@@ -115,7 +115,8 @@ class RecipeRunner:
         path = self.world.folder / "homes" / name
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o700)
-        confine_skopeo(path)
+        if not (path / SKOPEO_SETTINGS).exists():  # a test may have added its own registry
+            confine_skopeo(path)
         return path
 
     def guard(self) -> None:

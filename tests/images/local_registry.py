@@ -19,6 +19,7 @@ from tests.host.servers import free_port
 from tests.real import require
 
 OCI = "application/vnd.oci.image"
+SKOPEO_SETTINGS = ".config/containers/registries.conf"
 _NO_PUBLIC_REGISTRIES = "".join(
     f'[[registry]]\nlocation = "{host}"\nblocked = true\n' for host in ("docker.io", "ghcr.io", "quay.io")
 )
@@ -67,7 +68,7 @@ def _descriptor(blob, kind):
 
 def confine_skopeo(home: Path, extra: str = "") -> None:
     """Block the registries of the bundled modules for every skopeo that runs with this HOME."""
-    settings = home / ".config/containers/registries.conf"
+    settings = home / SKOPEO_SETTINGS
     settings.parent.mkdir(parents=True, exist_ok=True)
     settings.write_text(_NO_PUBLIC_REGISTRIES + extra)
 
