@@ -273,9 +273,9 @@ def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> No
 
 PODMAN = """\
 #!/bin/sh
-# podman exec -i CONTAINER psql …: as the superuser, whom the container lets in.
+# podman exec -i CONTAINER [sh -c …] psql …: the container trusts local connections.
 shift 3
-sed 's#/run/secrets/#{secrets}/#' | exec {binaries}/"$@" -h {sockets} -p {port}
+sed 's#/run/secrets/#{secrets}/#' | PATH={binaries}:$PATH "$@" -h {sockets} -p {port}
 """
 SSH = """\
 #!/bin/bash
