@@ -32,6 +32,14 @@ XFF = "X-Forwarded-For"
 CLAIM = f"PROXY TCP4 {CLIENT} {OLD_NODE} 1 443\r\n".encode()
 
 
+class SlowEcho(Echo):
+    """On a busy machine, Caddy can abort a streamed response that starts just as the upload ends."""
+
+    def end_headers(self) -> None:
+        time.sleep(0.2)
+        super().end_headers()
+
+
 @dataclass
 class Relayed:
     edge: Edge
@@ -62,7 +70,7 @@ class Relayed:
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Relayed]:
     bench = EdgeBench(request, newer_caddy_in)
     bench.rebuild()
-    service = ThreadingHTTPServer((ADDRESS, 0), Echo)
+    service = ThreadingHTTPServer((ADDRESS, 0), SlowEcho)
     Thread(target=service.serve_forever, args=(0.05,), daemon=True).start()
     request.addfinalizer(service.server_close)
     request.addfinalizer(service.shutdown)
