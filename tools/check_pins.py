@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.catalogue.bundled import definitions, release_files
 from gitmesh.core.model.mesh import Registry
@@ -12,6 +12,14 @@ from gitmesh.images.update import ImageLine, image_lines
 from gitmesh.repo.yaml.document import read
 
 _ARCHITECTURES = ("amd64", "arm64")
+
+
+def newest_patch(tag: str, known: Iterable[str]) -> str:
+    """Return the newest tag of the same major version that differs only in its last number or build."""
+    version = tags.parse(tag)
+    if version is None:
+        return tag
+    return tags.newest(tag, known, max(len(version.numbers) - 1, tags.major_numbers(tag)))
 
 
 def find_problems(line: ImageLine, registries: Mapping[str, Registry]) -> Iterator[str]:
@@ -25,7 +33,7 @@ def find_problems(line: ImageLine, registries: Mapping[str, Registry]) -> Iterat
     for architecture in _ARCHITECTURES:
         if architecture not in pinned.architectures:
             yield f"not built for {architecture}"
-    patch, latest = tags.newest_patch(line.tag, known), tags.newest(line.tag, known, 0)
+    patch, latest = newest_patch(line.tag, known), tags.newest(line.tag, known, 0)
     if patch != line.tag:
         yield f"superseded by {patch}"
     if latest != patch:
