@@ -74,7 +74,7 @@ def _recorded_packets() -> Iterator[_RecordedPacket]:
         for element in json.loads(listing.stdout)["nftables"][-1].get("set", {}).get("elem", ()):
             match element:
                 case {"elem": {"expires": expires, "val": {"concat": [bridge, address, protocol, port]}}}:
-                    yield _RecordedPacket(expires, bridge, address, protocol, port, enforced)
+                    yield _RecordedPacket(expires, bridge, address, protocol, port, enforced=enforced)
 
 
 def _with_names(
