@@ -116,7 +116,8 @@ def _imports(file: Path) -> set[str]:
 
 
 OTHER_RANDOMNESS = {
-    "host/data/drivers/postgres.py": "the key that confines psql for one load",
+    "host/data/drivers/database.py": "the password for one load, which is never stored or shared",
+    "host/data/drivers/postgres_load.py": "the key that confines psql for one load",
     "fsops.py": "names of staged files",
     "vault/sops.py": "the key of each file and the nonce of each value",
 }
