@@ -115,6 +115,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
         house.sh(INIT, folder="~")
         house.sh("sed -i 's/^gitmesh: .*/gitmesh: 0.2.0/; /^check-images:/d' mesh.yaml")
         house.sh("sed -i /keep-capabilities:/d modules/*/module.yaml")
+        house.sh("sed -i /^interface-addresses:/d nodes/*.yaml")
         house.use_image(POSTGRES, old)
         house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
         house.until("it works", lambda: pull_and_check(house), within=120)
