@@ -356,6 +356,13 @@ class Module(Struct, frozen=True, dict=True):
     texts: tuple[ModuleText, ...] = ()
     """Every text value that may contain references, collected once for all checks."""
     admin_user: str | None = None
+    derived_from: str | None = None
+    """The original module, if the loader derived this one for a named instance."""
+
+    @property
+    def source_name(self) -> str:
+        """Return the name of the module whose files define this one."""
+        return self.derived_from or self.name
 
     @cached_property
     def runs(self) -> tuple[Container, ...]:
@@ -468,6 +475,10 @@ class RestoreRequest(Struct, frozen=True):
     only: tuple[str, ...] = ()
 
 
+PRODUCTION = "production"
+"""The environment of an assignment that names none."""
+
+
 class Assignment(Struct, frozen=True, dict=True):
     """A module on a node, with the operator's settings. `spread` names the spread that created it."""
 
@@ -497,6 +508,13 @@ class Assignment(Struct, frozen=True, dict=True):
     connects: tuple[str, ...] = ()
     outbound: tuple[str, ...] | None = None
     """The only address ranges outside the mesh that the service may reach; None if it is unrestricted."""
+    instance_of: str | None = None
+    """The module from which the loader derives `module`, if this is a named instance."""
+    images: Mapping[str, str] = field(default_factory=dict)
+    """The image versions that replace the module's, as `TAG[@DIGEST]` by container."""
+    environment: str = PRODUCTION
+    shared: bool = False
+    """Whether services in other environments may bind to this one."""
 
     @cached_property
     def id(self) -> str:

@@ -15,6 +15,7 @@ from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import (
+    PRODUCTION,
     Assignment,
     Contract,
     Json,
@@ -71,6 +72,10 @@ def read_assignment(
         module=module,
         node=node,
         at=At(file),
+        instance_of=settings.get("module") if spread is None else None,
+        images=settings.get("images", {}),
+        environment=settings.get("environment", PRODUCTION),
+        shared=settings.get("shared", False),
         pins=settings.get("pins", {}),
         uses=tuple(settings.get("uses", ())),
         stopped=settings.get("stopped", False),

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
@@ -423,7 +425,7 @@ class _CommitLoader:
         return read_assignment(module, node, file, value if is_valid else _salvage_holds(value))
 
     def _load_assignments(
-        self, modules: Mapping[str, Module], nodes: Mapping[str, Node]
+        self, modules: dict[str, Module], nodes: Mapping[str, Node]
     ) -> dict[str, Assignment]:
         """Return assignments by id, from files and spreads. A refused assignment file becomes a stub."""
         assignments: dict[str, Assignment] = {}
@@ -431,6 +433,8 @@ class _CommitLoader:
         for module, node, file in self.paths.assignments:
             assignment = self._load_once(file, partial(self._load_assignment, module, node, file))
             assignments[assignment.id] = assignment
+            if original := modules.get(assignment.instance_of or ""):
+                modules.setdefault(module, replace(original, name=module, derived_from=original.name))
             if node not in nodes and f"nodes/{node}" not in self.broken:
                 unknown.setdefault((Code.NODE_UNKNOWN, node), []).append(assignment)
             if module not in modules and f"modules/{module}" not in self.broken:
