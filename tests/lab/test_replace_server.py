@@ -6,39 +6,34 @@ files. The tests share state and run in order.
 
 from __future__ import annotations
 
-import json
 import os
 import re
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import pairwise
-from typing import Any
 
 import pytest
 
 from gitmesh.core.model.relay import RELAY_PORT
 from tests.apps.browser import Browser, checked
-from tests.apps.bundled import module_folder, select_images
 from tests.apps.sign_on import PASSWORD, USER, authenticate, post
 from tests.apps.wait import wait_until
-from tests.forge.gitea_server import SETUP_SCOPES, GiteaServer, running_gitea
+from tests.forge.gitea_server import running_gitea
 from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
 from tests.lab.enclosure import in_network_of
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.network import WORLD
-from tests.lab.registry import push_image
 from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, SITE, START, password_in, run_on_laptop
 from tests.lab.test_recover import CLIENT
+from tests.lab.workstation import REPOSITORY, Workstation
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 MEGABYTES = int(os.environ.get("GITMESH_REPLACE_MB", "20"))
-SUCCESSOR, SIGN_ON, REPOSITORY = "corinth", "sso.example.org", "acme/mesh"
+SUCCESSOR, SIGN_ON = "corinth", "sso.example.org"
 FILES = "/var/lib/mesh/gitea/data/files"
 DIGEST = f"cd {FILES} && cat * | sha256sum"
 KEYS = "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
-_TRUST = '[containers]\nvolumes = ["/etc/authorities.crt:/etc/ssl/certs/ca-certificates.crt:ro"]\n'
 _PROBE = """\
 while sleep 0.5; do
     curl -fs --max-time 5 "https://$1/api/healthz" | grep -q pass && date +%s.%N
@@ -46,38 +41,15 @@ done > "/root/$1.up"
 """
 
 
-class Scene:
+class Scene(Workstation):
     """The machines, as the operator and visitors see them."""
 
     def __init__(self, lab: Lab) -> None:
-        self.lab, self.old, self.new = lab, lab[SERVER], lab[SUCCESSOR]
-        self.enclosure, self.authority = lab.network.enclosure, lab[LAPTOP].home / "authority.crt"
-        self.forge: GiteaServer | None = None
+        super().__init__(lab)
+        self.old, self.new = lab[SERVER], lab[SUCCESSOR]
         self.backed_up: set[str] = set()
         """Writes that precede the restore point `point`."""
         self.point = self.digest = ""
-
-    def run(self, line: str) -> str:
-        token = "export GITEA_TOKEN=$(cat forge-token); " if self.forge else ""
-        return run_on_laptop(self.lab, f"{token}cd example && {line}", within=1800).said
-
-    def query(self, line: str) -> dict[str, Any]:
-        """Return the JSON result of a command, which may also have stopped to wait for a person."""
-        self.run(f"{line} --format json > ~/result || [ $? = 75 ] || ! cat ~/result")
-        return json.loads((self.lab[LAPTOP].home / "result").read_text())
-
-    def merge(self, text: str) -> None:
-        """Merge the pull request whose URL is in `text`."""
-        assert self.forge
-        self.forge.merge(REPOSITORY, int(re.findall(r"/pulls/(\d+)", text)[0]), "squash")
-
-    def change(self, line: str) -> None:
-        """Run a command that changes the mesh, and wait until the change is deployed."""
-        if self.forge:
-            self.merge(self.run(f"{line} || [ $? = 75 ]"))
-            self.run("git pull -q && gitmesh sync")
-        else:
-            self.run(line)
 
     def remove(self, options: str = "") -> str:
         """Continue the removal, merge its pull requests, and return the result at which it stops."""
@@ -87,13 +59,6 @@ class Scene:
             self.acknowledged()  # the site is up during the review
             self.merge(answer["pull_request"])
         return answer["result"]
-
-    def point_dns_at(self, machine: Machine) -> None:
-        self.lab[LAPTOP].shell(
-            "systemctl stop dns; systemd-run --collect --unit=dns --service-type=forking dnsmasq "
-            "--conf-file=/dev/null --user=root --no-resolv --no-hosts --local=/#/ --local=/example.org/ "
-            f"--address=/example.org/{self.lab.addresses[machine.name]}"
-        )
 
     def browser(self, site: str, through: Machine) -> Browser:
         return Browser(self, f"https://{site}", self.lab.addresses[through.name])
@@ -133,23 +98,6 @@ class Scene:
             times = map(float, self.next_lines(f"{site}.up")[start:])
             gaps = [round(later - earlier) for earlier, later in pairwise(times) if later - earlier > 3]
             print(f"{stage}, {MEGABYTES} MB: {site} was down for {sum(gaps)} s {gaps}")
-
-
-def offer_sign_on(scene: Scene) -> None:
-    """Publish the provider's images, and let containers resolve and trust its site."""
-    lab, laptop = scene.lab, scene.lab[LAPTOP]
-    module = shutil.copytree(module_folder("sso"), laptop.home / "sso") / "module.yaml"
-    for reference, image in select_images("sso").items():
-        name = reference.partition("@")[0].partition("/")[2]
-        pushed = push_image(scene.enclosure, lab.folder, f"sso/{name}", image)  # keeps the edge's Caddy tag
-        module.write_text(module.read_text().replace(reference, pushed))
-    laptop.run("mount", "--bind", "/root/sso", str(module_folder("sso")))
-    laptop.shell("echo 127.0.0.1 localhost > /etc/hosts")
-    scene.point_dns_at(scene.old)
-    for machine in lab.machines.values():
-        machine.write("etc/resolv.conf", f"nameserver {lab.addresses[LAPTOP]}\n")
-        machine.write("etc/authorities.crt", laptop.shell("cat ~/pebble.crt ~/authority.crt"))
-        machine.write("etc/containers/containers.conf.d/authorities.conf", _TRUST)
 
 
 def mount_data_disks(scene: Scene) -> None:
@@ -194,24 +142,18 @@ def back_up_data(scene: Scene) -> None:
     (scene.point,) = scene.manual_points()
 
 
-def move_to_forge(scene: Scene, forge: GiteaServer) -> None:
-    scene.forge = forge
-    (scene.lab[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))
-    scene.run(f"gitmesh forge setup {forge.url}/{REPOSITORY} --ssh-key ~/.ssh/id_ed25519.pub")
-    forge.api("PATCH", f"/repos/{REPOSITORY}/branch_protections/main", {"enable_status_check": False})
-
-
 @pytest.fixture(scope="module", params=["built-in", "forge"])
 def scene(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     with backup_site(tmp_path_factory.mktemp("lab") / "machines", [SUCCESSOR]) as lab, ExitStack() as stack:
         made = Scene(lab)
-        offer_sign_on(made)
+        made.offer_module("sso")
+        made.serve_dns(made.old)
         mount_data_disks(made)
         create_mesh(made)
         create_user(made)
         if request.param == "forge":
             stack.enter_context(in_network_of(made.enclosure.first))
-            move_to_forge(made, stack.enter_context(running_gitea(f"{WORLD}.1")))
+            made.move_to_forge(stack.enter_context(running_gitea(f"{WORLD}.1")))
         start_clients(made)
         back_up_data(made)
         yield made
