@@ -20,7 +20,7 @@ _GUIDE = "how-to/own-application.md"
 _FILES = dict(re.findall(r"(?ms)^```\w+\n# [./]*(\S+)\n(.*?)^```", (PROJECT / "docs" / _GUIDE).read_text()))
 COMMANDS = sections(_GUIDE)
 REPOSITORY = f"{REGISTRY_ADDRESS}/example/notes"
-_MODULE = _FILES.pop("modules/notes/module.yaml")
+_MODULE = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _FILES.pop("modules/notes/module.yaml"))
 ((BASE, _PYTHON),) = re.findall(r"FROM (\S+:([\d.]+)\S*)", _FILES["Dockerfile"])
 (_REDIS,) = re.findall(r"library/redis:\S+", _MODULE)
 
@@ -40,12 +40,25 @@ revision, down_revision = "v{number}", "v{previous}" if {previous} else None
 def upgrade():
     op.execute("alter table events add alembic_{number} int")
 """
+_BUCKET_SETTINGS = """\
+      START_DELAY: '0'
+      BUCKET_SERVER: '${objects:host}:${objects:port}'
+      BUCKET: '${objects:bucket}'
+      ACCESS_KEY_FILE: {file: '${objects:access-key}'}
+      BUCKET_KEY_FILE: {file: '${objects:secret-key}'}
+"""
 
 
 def module() -> str:
     """Return the guide's module with the lab's registry, a shorter schedule and a job for Alembic."""
-    text = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _MODULE).replace("at: daily", "at: '*:0/5'")
+    text = _MODULE.replace("at: daily", "at: '*:0/5'")
     return text + "  alembic: {at: release, like: web, command: [alembic, upgrade, head]}\n"
+
+
+def module_with_bucket() -> str:
+    """Return the guide's module with the lab's registry and a bucket, and without the probe's slow start."""
+    text = _MODULE.replace("requires:\n", "requires:\n  objects:   {module: bucket}\n")
+    return text.replace("    env:\n", f"    env:\n{_BUCKET_SETTINGS}")
 
 
 def create_project(laptop: Machine) -> None:
@@ -57,7 +70,7 @@ def create_project(laptop: Machine) -> None:
         changes=("ENV PATH=/usr/bin", "WORKDIR /data"),
     )
     push_image(laptop.enclosure, laptop.folder, _REDIS, redis)
-    requirements = (*_FILES["requirements.txt"].split(), "alembic~=1.20.1")
+    requirements = (*_FILES["requirements.txt"].split(), "alembic~=1.20.1", "minio~=7.2")
     python = AppImage(conda=(f"python={_PYTHON}", "pip"), pypi=requirements)
     pushed = push_image(laptop.enclosure, laptop.folder, "library/python", python)
     laptop.run("podman", "pull", pushed, within=600)

@@ -44,9 +44,9 @@ def deploy_first_version(booted: Lab) -> None:
         run(booted, f"curl -fsS --retry 8 --retry-all-errors https://{site}/static/admin/css/base.css")
 
 
-def start_visitors(booted: Lab) -> None:
+def start_visitors(booted: Lab, sites: dict[str, str]) -> None:
     options = f"--network host -v /root:/root -v {_VISITOR}:/visitor.py:ro -e SSL_CERT_FILE"
-    for node, site in SITES.items():
+    for node, site in sites.items():
         run(booted, f"podman run -d --name {node} {options} {BASE} python /visitor.py {site} ~/{node}.jsonl")
         run(booted, f"timeout 60 sh -c 'until grep -qs quick ~/{node}.jsonl; do sleep 1; done'")
 
@@ -60,7 +60,7 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         create_project(made[LAPTOP])
         build(made[LAPTOP], 1)
         deploy_first_version(made)
-        start_visitors(made)
+        start_visitors(made, SITES)
         yield made
 
 

@@ -1,5 +1,6 @@
 """Record the jobs, and make the web server start slowly or crash."""
 
+import os
 import sys
 import time
 
@@ -19,4 +20,4 @@ class ProbeConfig(AppConfig):
         if program.endswith("gunicorn"):
             if FAULT == "crash":
                 raise RuntimeError("this release crashes")
-            time.sleep(15)
+            time.sleep(int(os.environ.get("START_DELAY", "15")))

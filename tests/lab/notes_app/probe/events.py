@@ -9,9 +9,11 @@ import psycopg
 from probe.release import VERSION
 
 
-def connect():
+def connect(**options):
     """Sign in again, because a pooled connection would outlive a retired password."""
-    return psycopg.connect(Path(os.environ["DATABASE_URL_FILE"]).read_text(), client_encoding="utf8")
+    return psycopg.connect(
+        Path(os.environ["DATABASE_URL_FILE"]).read_text(), client_encoding="utf8", **options
+    )
 
 
 def record(kind):

@@ -1,0 +1,57 @@
+"""A mesh on a real Gitea that runs the release guide's application in production, with a bucket.
+
+The second server runs the application and SeaweedFS, and the first everything else. Isolation is enforced and
+backups are on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.forge.gitea_server import running_gitea
+from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.enclosure import in_network_of
+from tests.lab.network import WORLD
+from tests.lab.notes_project import build, create_project, module_with_bucket
+from tests.lab.test_quick_start import SECOND, SERVER, START, run_on_laptop
+from tests.lab.workstation import Workstation
+
+
+def publish_images(operator: Workstation) -> None:
+    operator.offer_module("seaweedfs")
+    create_project(operator.laptop)
+    for version in (1, 2):
+        build(operator.laptop, version)
+
+
+def create_mesh(operator: Workstation) -> None:
+    operator.serve_dns(operator.lab[SERVER])
+    run_on_laptop(operator.lab, f"{START} --isolation enforce --yes")
+    operator.run("git config user.name operator && git config user.email operator@example.org")
+    operator.run(f"gitmesh node add {SECOND} --on root@{operator.lab.addresses[SECOND]} --yes")
+    operator.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
+
+
+def deploy_production(operator: Workstation) -> None:
+    operator.run(f"gitmesh add seaweedfs@{SECOND} --yes && mkdir modules/notes")
+    (operator.laptop.home / "example/modules/notes/module.yaml").write_text(module_with_bucket())
+    operator.run(f"gitmesh image pin && gitmesh assign notes@{SECOND} && gitmesh sync --commit")
+    operator.run("curl -fsS --retry 8 --retry-all-errors https://notes.example.org/health")
+
+
+@contextmanager
+def notes_site(folder: Path) -> Iterator[Workstation]:
+    """Boot the machines and deploy version 1. The registry also has version 2."""
+    with (
+        backup_site(folder, spares=()) as lab,
+        in_network_of(lab.network.enclosure.first),
+        running_gitea(f"{WORLD}.1") as forge,
+    ):
+        operator = Workstation(lab)
+        publish_images(operator)
+        create_mesh(operator)
+        deploy_production(operator)
+        operator.move_to_forge(forge)
+        yield operator
