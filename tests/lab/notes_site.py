@@ -44,14 +44,11 @@ def deploy_production(operator: Workstation) -> None:
 @contextmanager
 def notes_site(folder: Path) -> Iterator[Workstation]:
     """Boot the machines and deploy version 1. The registry also has version 2."""
-    with (
-        backup_site(folder, spares=()) as lab,
-        in_network_of(lab.network.enclosure.first),
-        running_gitea(f"{WORLD}.1") as forge,
-    ):
+    with backup_site(folder, spares=()) as lab:
         operator = Workstation(lab)
         publish_images(operator)
         create_mesh(operator)
         deploy_production(operator)
-        operator.move_to_forge(forge)
-        yield operator
+        with in_network_of(operator.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
+            operator.move_to_forge(forge)
+            yield operator
