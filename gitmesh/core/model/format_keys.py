@@ -41,6 +41,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "behind-proxy": V0_4,
         "check-images": V0_4,
         "isolation": V0_4,
+        "previews": V0_4,
     },
     KeyScope.NODE: {
         "wireguard": V0_2,
@@ -57,6 +58,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "values.sso.client-id": V0_4,
         "connects": V0_4,
         "outbound": V0_4,
+        "disposable": V0_4,
     },
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},
     KeyScope.ROUTE: {

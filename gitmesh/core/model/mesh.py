@@ -11,6 +11,7 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.backup import BackupSettings
 from gitmesh.core.model.isolation import Isolation
+from gitmesh.core.model.preview import Disposable, PreviewSettings
 from gitmesh.core.model.reference import Text
 from gitmesh.core.model.refusal import NOWHERE, At
 
@@ -515,6 +516,7 @@ class Assignment(Struct, frozen=True, dict=True):
     environment: str = PRODUCTION
     shared: bool = False
     """Whether services in other environments may bind to this one."""
+    disposable: Disposable | None = None
 
     @cached_property
     def id(self) -> str:
@@ -596,6 +598,7 @@ class Mesh(Struct, frozen=True):
     registries: Mapping[str, Registry] = field(default_factory=dict)
     rollout: RolloutPolicy | None = None
     backup: BackupSettings | None = None
+    previews: PreviewSettings = PreviewSettings()
     behind_proxy: tuple[str, ...] = ()
     """The address ranges of the reverse proxy in front of the edge."""
     check_images: bool = False

@@ -28,6 +28,7 @@ from gitmesh.core.model.mesh import (
     ValueLayers,
 )
 from gitmesh.core.model.oidc_client import client_settings
+from gitmesh.core.model.preview import Disposable
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.route import with_sign_in
 from gitmesh.core.model.wording import closest_match
@@ -76,6 +77,7 @@ def read_assignment(
         images=settings.get("images", {}),
         environment=settings.get("environment", PRODUCTION),
         shared=settings.get("shared", False),
+        disposable=decode(Disposable, settings["disposable"]) if "disposable" in settings else None,
         pins=settings.get("pins", {}),
         uses=tuple(settings.get("uses", ())),
         stopped=settings.get("stopped", False),
