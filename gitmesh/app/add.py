@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.app.add_draft import Addition, DraftListener, changed_paths
+from gitmesh.app.add_instance import source_module
 from gitmesh.app.add_wiring import Connection, connections
 from gitmesh.app.bundled import bundled_consumers, superseded_image_notes, untested_notes, update_notes
 from gitmesh.app.errors import CommandError
@@ -25,12 +26,12 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.publish import push_or_propose
 from gitmesh.app.workspace.pull_requests import PushedBranch, ensure_pull_request
 from gitmesh.app.workspace.save_edits import write_changes
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 
 
 class AddRequest(Struct, frozen=True, kw_only=True):
-    """The module `name` to add to the clone at `folder`. `vault_host` overrides the vault's SSH route."""
+    """The service `name` to add to the clone at `folder`. `vault_host` overrides the vault's SSH route."""
 
     folder: Path
     name: str
@@ -40,6 +41,8 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     vault_host: str | None
     read_password: bool
     pull_request: bool = False
+    instance_of: str | None = None
+    """The module to run, if `name` is a named instance."""
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -94,17 +97,24 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
                 is_valid = not refused and f"{name}@{node}" in resolution.mesh.assignments
                 wired = list(connections(resolution, f"{name}@{node}")) if is_valid else []
                 return replace(_pull_request_result(own, node, proposal), connections=wired)
+    source = source_module(tree, name, request.instance_of)
     addition = Addition(
-        name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
+        name=name,
+        source=source,
+        head=head,
+        tree=tree,
+        wishes=request.wishes,
+        prompter=prompter,
+        listener=listener,
     )
     # Reported first, because an outdated module may be the reason why an option is rejected.
-    listener.show_notes(list(update_notes(tree, [name])))
+    listener.show_notes(list(update_notes(tree, [source])))
     node, after = addition.prepare(request.node)
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
-    providers = (module_of(each.provider) for each in wired if each.provider)
-    related = (name, *providers, *bundled_consumers(after, name))
+    providers = (after.mesh.assignments[each.provider].source_module for each in wired if each.provider)
+    related = (source, *providers, *bundled_consumers(after, name))
     notes = [
-        *untested_notes(after, name),
+        *untested_notes(after, source),
         *superseded_image_notes(after, related),
         *update_notes(after, related),
     ]

@@ -11,6 +11,7 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.add_instance import pin_displaced_consumers
 from gitmesh.app.add_wiring import providing_modules
 from gitmesh.app.bundled import (
     PinnedFiles,
@@ -72,12 +73,13 @@ class DraftListener(Protocol):
 
 
 class Addition(Struct, frozen=True):
-    """A request to add the module `name`. Its methods raise `CommandError`.
+    """A request to run the module `source` as the service `name`. Its methods raise `CommandError`.
 
     `head` is the last commit and `tree` the working tree. `prompter` is None if nobody can be asked.
     """
 
     name: str
+    source: str
     head: Checkout
     tree: Checkout
     wishes: AssignOptions
@@ -88,6 +90,8 @@ class Addition(Struct, frozen=True):
         """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
         node, after = self._draft(node)
         id_ = f"{self.name}@{node}"
+        pins = pin_displaced_consumers(self.head, after, id_)
+        after = after.with_files(pins)
         if refusals := after.resolve()[1]:
             raise self._refusal_error(after, id_, refusals)
         if after.mesh.assignments[id_].stopped:
@@ -98,7 +102,9 @@ class Addition(Struct, frozen=True):
             & changed_paths(self.tree, after)
         )
         # Drafted assignments start from the working tree, so they include its edits.
-        if lost := sorted(path for path in overwritten if not path.startswith("assignments/")):
+        if lost := sorted(
+            path for path in overwritten if path in pins or not path.startswith("assignments/")
+        ):
             raise CommandError(
                 f"adding {self.name} would overwrite uncommitted changes in {', '.join(lost)}\n"
                 "commit or undo them first",
@@ -114,8 +120,8 @@ class Addition(Struct, frozen=True):
         if node in base.mesh.nodes:
             pinned.check_architecture(base.mesh.nodes[node])
         id_, path = f"{self.name}@{node}", f"assignments/{node}/{self.name}.yaml"
-        if not self.head.assignments_of(self.name):
-            base = base.with_files(copy_spreads(base, self.name, self.listener.progress))
+        if not self.head.services_running(self.source):
+            base = base.with_files(copy_spreads(base, self.source, self.listener.progress))
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
         if id_ not in self.head.mesh.assignments or self.wishes != AssignOptions():
             wishes = self.wishes if id_ in base.mesh.assignments else self._with_defaults(base, module)
@@ -128,13 +134,14 @@ class Addition(Struct, frozen=True):
 
     def _loaded_module(self, base: Checkout) -> Module:
         """Return the module. If it is invalid and its contracts are outdated, suggest their update."""
-        if self.name not in base.mesh.modules and (outdated := outdated_contracts(base, self.name)):
+        if self.source not in base.mesh.modules and (outdated := outdated_contracts(base, self.source)):
             raise RefusedError(
-                f"{self.name} needs newer contracts, which could not be merged automatically\n"
+                f"{self.source} needs newer contracts, which could not be merged automatically\n"
                 "update them, resolve any conflicts and commit:",
                 " && ".join(f"gitmesh catalogue update {name}" for name in outdated),
             )
-        return assignable_module(base, self.name)
+        module = assignable_module(base, self.source)
+        return module if self.name == self.source else module.as_instance(self.name)
 
     def _with_defaults(self, base: Checkout, module: Module) -> AssignOptions:
         """Return a new assignment's options, with automatic wiring and the seats that only it can hold."""
@@ -157,7 +164,7 @@ class Addition(Struct, frozen=True):
                 f"{problem}\nnothing was written; add a provider first:", f"gitmesh add {name}{alternatives}"
             )
         self.listener.show_notes([f"{problem}, so {name} will be added too"])
-        provider = replace(self, name=name, head=base, wishes=AssignOptions())
+        provider = replace(self, name=name, source=name, head=base, wishes=AssignOptions())
         return provider._draft(None if self.tree.assignments_of(name) else node)[1]
 
     def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
@@ -175,12 +182,12 @@ class Addition(Struct, frozen=True):
     def _module_files(self) -> PinnedFiles:
         """Return the working tree's changes to the module, or the bundled module if the mesh lacks it."""
         own = {path: blob for path, blob in self.tree.files.items() if path.startswith(self._module_folder)}
-        if own or self.name in self.head.mesh.modules:
+        if own or self.source in self.head.mesh.modules:
             gone = dict.fromkeys(
                 path for path in self.head.files if own and path.startswith(self._module_folder)
             )
-            contracts = set(contract_paths(self.tree.mesh.modules.get(self.name))) - self.head.files.keys()
-            if self.head.differing(own) and origin_of(own, main := module_path(self.name)):
+            contracts = set(contract_paths(self.tree.mesh.modules.get(self.source))) - self.head.files.keys()
+            if self.head.differing(own) and origin_of(own, main := module_path(self.source)):
                 # `assign` or `catalogue update` may have written the module together with newer contracts.
                 contracts |= {
                     path
@@ -190,28 +197,33 @@ class Addition(Struct, frozen=True):
             changes = {**gone, **own, **{path: self.tree.files.get(path) for path in contracts}}
             if self.head.differing(changes):
                 return PinnedFiles(changes)
-            return refresh_unused_copy(self.head, self.name, self.listener.progress)
-        if self.name in shipped_modules():
-            self.listener.using_bundled_module(self.name)
-            return copy_module(self.head, self.name, self.listener.progress)
-        if self.name in self.tree.mesh.modules:
-            raise UsageError(f"`{self.name}` belongs to a catalogue that is not committed", "git status")
-        if providers := providing_modules(self.tree.mesh, self.name):
-            raise UsageError(f"`{self.name}` is a contract, not a module", f"gitmesh add {providers[0]}")
+            return refresh_unused_copy(self.head, self.source, self.listener.progress)
+        if self.source in shipped_modules():
+            self.listener.using_bundled_module(self.source)
+            return copy_module(self.head, self.source, self.listener.progress)
+        if self.source in self.tree.mesh.modules:
+            raise UsageError(f"`{self.source}` belongs to a catalogue that is not committed", "git status")
+        if providers := providing_modules(self.tree.mesh, self.source):
+            raise UsageError(f"`{self.source}` is a contract, not a module", f"gitmesh add {providers[0]}")
         known = sorted({*self.tree.mesh.modules, *shipped_modules()})
-        word = self.name.lower()
+        word = self.source.lower()
         related = [
             f"`{each.name}`" for each in list_entries() if word in re.findall(r"\w+", each.about.lower())
         ]
-        hint = f"; related modules: {', '.join(related)}" if related else did_you_mean(self.name, known)
+        hint = f"; related modules: {', '.join(related)}" if related else did_you_mean(self.source, known)
         raise UsageError(
-            f"unknown module `{self.name}`{hint}\navailable modules: {', '.join(known)}",
+            f"unknown module `{self.source}`{hint}\navailable modules: {', '.join(known)}",
             "gitmesh import compose FILE  # for any other application",
         )
 
     @property
     def _module_folder(self) -> str:
-        return f"modules/{self.name}/"
+        return f"modules/{self.source}/"
+
+    @property
+    def _command(self) -> str:
+        instance = "" if self.name == self.source else f" --instance {self.name}"
+        return f"gitmesh add {self.source}{instance}"
 
     def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
         """Return the `requested` node, the node that already has the module, or a suitable node."""
@@ -242,9 +254,10 @@ class Addition(Struct, frozen=True):
         draft, _ = draft_assignment(base, module, node.name, self._with_defaults(base, module))
         set_default_names(draft, f"{self.name}@{node.name}")
         unprovided = _unprovided(draft.after(), f"{self.name}@{node.name}")
+        pins = pin_displaced_consumers(self.head, draft.after(), f"{self.name}@{node.name}")
         refusals = (
             each
-            for each in draft.after().resolve()[1]
+            for each in draft.after().with_files(pins).resolve()[1]
             if each.code not in _NODE_INDEPENDENT_CODES and each.subject not in unprovided
         )
         return next((f"{each.subject}: {each.message}" for each in refusals), "")
@@ -253,10 +266,10 @@ class Addition(Struct, frozen=True):
         """Return a node whose entry in `why_not` is empty, asking the operator if there are several."""
         suitable, table = [node for node, why in why_not.items() if not why], suitability_table(why_not)
         if not suitable:
-            answers = f"gitmesh add {self.name} --node NODE  # shows the fixes for that node"
+            answers = f"{self._command} --node NODE  # shows the fixes for that node"
             raise RefusedError(f"no node can run {self.name}:{table}", answers)
         if suitable[1:] and self.prompter is None:
-            command = f"gitmesh add {self.name} --node {suitable[0]}"
+            command = f"{self._command} --node {suitable[0]}"
             raise UsageError(f"several nodes can run {self.name}:{table}", command)
         return self.listener.choose_node(self.name, suitable, why_not)
 
@@ -265,7 +278,7 @@ class Addition(Struct, frozen=True):
         missing = [e for e in refusals if e.code is Code.VALUE_MISSING and e.subject.startswith(f"{id_}.")]
         values = (*self.wishes.values, *(f"{each.subject.removeprefix(f'{id_}.')}=VALUE" for each in missing))
         flags = "".join(f" --set {shlex.quote(each)}" for each in values)
-        again = f"gitmesh add {self.name} --node {id_.partition('@')[2]}{flags}" if missing else None
+        again = f"{self._command} --node {id_.partition('@')[2]}{flags}" if missing else None
         if all(each in missing or each.code is Code.HANDED_MISSING for each in refusals) and (
             missing or _missing_secrets(after, id_)
         ):
@@ -296,7 +309,7 @@ def _unprovided(after: Checkout, id_: str) -> dict[str, str]:
         f"{id_}.{name}": each.contract
         for name, each in with_sign_in(mesh.modules[id_.partition("@")[0]]).items()
         if f"{id_}.{name}" in refused and (modules := providing_modules(mesh, each.contract))
-        if not any(map(after.assignments_of, modules))
+        if not any(map(after.services_running, modules))
     }
 
 

@@ -24,7 +24,7 @@ class Connection(Struct, frozen=True, kw_only=True):
 
 def providing_modules(mesh: Mesh, contract: str) -> list[str]:
     """Return the mesh's modules that provide the contract, or else the bundled ones."""
-    own = sorted(name for name, each in mesh.modules.items() if contract in each.provides)
+    own = sorted({each.source_name for each in mesh.modules.values() if contract in each.provides})
     return own or [
         each.name for each in list_entries() if contract in each.provides and each.name not in mesh.modules
     ]

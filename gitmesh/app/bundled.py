@@ -102,7 +102,7 @@ def assign_with_copy(
         assign_module, name=name, node=node, options=options, prompter=prompter, typed_values=typed_values
     )
     main = module_path(name)
-    if main not in release_files() or checkout.has_module_files(name):
+    if main not in release_files() or name in checkout.mesh.modules or checkout.has_module_files(name):
         edit, notes = assign(checkout)
         outdated = update_notes(checkout, [name] if options.uses or options.auto_use else [])
         return replace(edit, notes=[*superseded_image_notes(checkout, [name]), *edit.notes, *outdated]), notes
@@ -186,7 +186,7 @@ def _image_tags(files: Mapping[str, bytes], main: str) -> set[str]:
 def bundled_consumers(checkout: Checkout, provider: str) -> Iterator[str]:
     """Yield the assigned modules whose version in this release has a contract of the module `provider`."""
     provided = {f"contracts/{each}.yaml" for each in checkout.mesh.modules[provider].provides}
-    for name in filter(checkout.assignments_of, shipped_modules()):
+    for name in filter(checkout.services_running, shipped_modules()):
         if provided.intersection(contracts_of(release_files(), module_path(name))):
             yield name
 

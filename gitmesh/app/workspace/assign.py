@@ -111,6 +111,8 @@ def draft_assignment(
     check_node_exists(checkout.mesh, node)
     draft = AssignmentDraft.of(checkout, module.name, node)
     id_, is_new = f"{module.name}@{node}", not draft.blob
+    if is_new and module.derived_from:
+        draft.put(["module"], module.derived_from)
     # Headings touch the whole file, so adding them to a small edit would conflict with other branches.
     if is_new or draft.spread or (options == AssignOptions() and not typed_values):
         add_assignment_headings(draft, module)
@@ -239,9 +241,9 @@ def _check_public_names_unchanged(
             continue
         if normalise_name(has[key]) != normalise_name(value):
             raise RefusedError(
-                f"{id_} already exists as `{has[key]}`, and a module can run only once per node; nothing "
-                "was written\n"
-                "assign a second instance to another node, or change the public name of this one",
+                f"{id_} already exists as `{has[key]}`; nothing was written\n"
+                f"to run a second one: gitmesh add {module.source_name} --instance NAME\n"
+                "to change the public name of this one:",
                 shlex.join(("gitmesh", "set", id_, f"{key}={text}")),
             )
 

@@ -93,6 +93,10 @@ class Checkout(Struct, frozen=True, dict=True):
     def assignments_of(self, module: str) -> list[Assignment]:
         return [each for each in self.mesh.assignments.values() if each.module == module]
 
+    def services_running(self, module: str) -> list[Assignment]:
+        """Return the assignments of the module and of its named instances."""
+        return [each for each in self.mesh.assignments.values() if module in (each.module, each.instance_of)]
+
     def has_module_files(self, module: str) -> bool:
         """Return whether the mesh or a vendored catalogue has the module, even if it is invalid."""
         return any(f"/modules/{module}/" in f"/{path}" for path in self.files)

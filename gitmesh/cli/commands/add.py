@@ -36,6 +36,9 @@ from gitmesh.trust.secret import Secret
 @click.option(
     "--node", shell_complete=completers.nodes, help="Node to run the service on, if several are suitable."
 )
+@click.option(
+    "--instance", metavar="INSTANCE", help="Run the module under this name, with its own data and secrets."
+)
 @assign_options
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @wait_option("the service to respond")
@@ -50,6 +53,7 @@ from gitmesh.trust.secret import Secret
 def add(
     name: str | None,
     node: str | None,
+    instance: str | None,
     yes: bool,
     wait: int,
     on: str | None,
@@ -69,6 +73,9 @@ def add(
     database server is added too. In a terminal, you are prompted for missing values and secrets. Nothing is
     written until you confirm; without a terminal, pass --yes.
 
+    To run a module again, on any node, name the new service: `gitmesh add wordpress --instance blog`. Other
+    commands then take that name.
+
     The command then commits only this change, pushes it, and waits until the site responds with a valid
     certificate. Local names use Caddy's own certificate authority. If you have root SSH access, the nodes
     pull immediately; otherwise they pull on their timer. The initial password (the `admin` secret) is read
@@ -82,14 +89,15 @@ def add(
     """
     with report_errors_as(form):
         if name is None:
-            if node or yes or pr or any(options.values()):
+            if node or instance or yes or pr or any(options.values()):
                 raise UsageError("the module's NAME is missing", "gitmesh add  # lists the modules")
             _print_listing(list_entries(), form)
             return
         name, _, node = with_node(name, node).partition("@")
         request = AddRequest(
             folder=open_mesh(repo).require_settings().folder,
-            name=name,
+            name=name if instance is None else instance,
+            instance_of=None if instance is None else name,
             node=node or None,
             wishes=AssignOptions(auto_use=auto_use, **options),
             wait_minutes=wait,

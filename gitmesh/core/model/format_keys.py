@@ -58,6 +58,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "values.sso.client-id": V0_4,
         "connects": V0_4,
         "outbound": V0_4,
+        "module": V0_4,
         "disposable": V0_4,
     },
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},

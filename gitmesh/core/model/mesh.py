@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import Any, Literal
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupSettings
 from gitmesh.core.model.isolation import Isolation
@@ -365,6 +366,10 @@ class Module(Struct, frozen=True, dict=True):
         """Return the name of the module whose files define this one."""
         return self.derived_from or self.name
 
+    def as_instance(self, name: str) -> Module:
+        """Return the module that the named instance runs."""
+        return replace(self, name=name, derived_from=self.source_name)
+
     @cached_property
     def runs(self) -> tuple[Container, ...]:
         """Return all containers, followed by the container settings of all jobs."""
@@ -517,6 +522,11 @@ class Assignment(Struct, frozen=True, dict=True):
     shared: bool = False
     """Whether services in other environments may bind to this one."""
     disposable: Disposable | None = None
+
+    @property
+    def source_module(self) -> str:
+        """Return the name of the module whose files define the service."""
+        return self.instance_of or self.module
 
     @cached_property
     def id(self) -> str:

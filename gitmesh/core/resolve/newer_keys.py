@@ -49,10 +49,13 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
         at = node.at.child("successor")
         yield from gate.check(KeyScope.NODE, "successor", f"node {node.name}", "the node has a successor", at)
     for assignment in draft.demand.assignments:
+        if assignment.instance_of:
+            use, at = "the service is a named instance", assignment.at.child("module")
+            yield from gate.check(KeyScope.ASSIGNMENT, "module", assignment.id, use, at)
         for name in assignment.awaited:
             use, at = f"`{name}` waits for its data", assignment.at.child("from", name)
             yield from gate.check(KeyScope.ASSIGNMENT, "from", f"{assignment.id}.{name}", use, at)
-    for name in sorted({each.module for each in draft.demand.assignments}):
+    for name in sorted({each.source_module for each in draft.demand.assignments}):
         yield from _check_directories(gate, mesh.modules[name])
         yield from _check_containers(gate, mesh.modules[name])
 

@@ -73,7 +73,7 @@ def read_assignment(
         module=module,
         node=node,
         at=At(file),
-        instance_of=settings.get("module") if spread is None else None,
+        instance_of=settings.get("module") if settings.get("module") != module else None,
         images=settings.get("images", {}),
         environment=settings.get("environment", PRODUCTION),
         shared=settings.get("shared", False),
@@ -406,7 +406,7 @@ def _check_labels(
     clashes: dict[tuple[str, str, str], list[Assignment]] = {}
     for assignment in assignments:
         node = nodes.get(assignment.node)
-        if assignment.module != module.name or node is None:
+        if node is None:
             continue
         labels = [each for each in sorted(node.labels) if each in layers.labels]
         for key in {key: None for label in labels for key in layers.labels[label]}:

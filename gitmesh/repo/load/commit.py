@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
-from msgspec.structs import replace
-
 from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
@@ -51,6 +49,7 @@ from gitmesh.repo.load.earlier_names import (
     requirement_renames,
     with_current_names,
 )
+from gitmesh.repo.load.instances import derive_instances, module_location
 from gitmesh.repo.load.mesh_file import (
     CommitContents,
     backup_of,
@@ -171,7 +170,7 @@ class _CommitLoader:
         self.refusals += check_seats(added, contracts, self.broken)
         modules = self._load_modules(contracts, seats)
         nodes = self._load_nodes()
-        assignments = self._load_assignments(modules, nodes)
+        assignments, modules = self._load_assignments(modules, nodes)
         self.refusals += _runtime_failure_refusals(modules, assignments)
         values = self._load_values(modules, contracts, assignments, nodes)
         checked = (each for each in assignments.values() if each.id not in self.broken)
@@ -425,32 +424,38 @@ class _CommitLoader:
         return read_assignment(module, node, file, value if is_valid else _salvage_holds(value))
 
     def _load_assignments(
-        self, modules: dict[str, Module], nodes: Mapping[str, Node]
-    ) -> dict[str, Assignment]:
-        """Return assignments by id, from files and spreads. A refused assignment file becomes a stub."""
+        self, modules: Mapping[str, Module], nodes: Mapping[str, Node]
+    ) -> tuple[dict[str, Assignment], dict[str, Module]]:
+        """Return assignments by id, from files and spreads, and `modules` with those of named instances.
+
+        A refused assignment file becomes a stub.
+        """
         assignments: dict[str, Assignment] = {}
         unknown: dict[tuple[Code, str], list[Assignment]] = {}
         for module, node, file in self.paths.assignments:
             assignment = self._load_once(file, partial(self._load_assignment, module, node, file))
             assignments[assignment.id] = assignment
-            if original := modules.get(assignment.instance_of or ""):
-                modules.setdefault(module, replace(original, name=module, derived_from=original.name))
             if node not in nodes and f"nodes/{node}" not in self.broken:
                 unknown.setdefault((Code.NODE_UNKNOWN, node), []).append(assignment)
-            if module not in modules and f"modules/{module}" not in self.broken:
-                unknown.setdefault((Code.MODULE_UNKNOWN, module), []).append(assignment)
             if assignment.from_:
                 self._check_sources(assignment, nodes)
         for file, id_ in self.unread.items():
             if id_ is not None and "@" in id_:
                 module, node = id_.split("@")
                 assignments.setdefault(id_, read_assignment(module, node, file, {}))
+        derived = derive_instances(assignments.values(), modules, self.broken)
+        self.refusals += derived.refusals
+        self.broken |= derived.broken
+        for each in assignments.values():
+            source = each.source_module
+            if source not in modules and self.broken.isdisjoint((each.id, f"modules/{source}")):
+                unknown.setdefault((Code.MODULE_UNKNOWN, source), []).append(each)
         for (code, name), affected in unknown.items():
             self._refuse_unknown_name(
                 code,
                 name,
                 affected[0].id,
-                at=affected[0].at,
+                at=module_location(affected[0]) if code is Code.MODULE_UNKNOWN else affected[0].at,
                 count=len(affected),
                 modules=modules,
                 nodes=nodes,
@@ -460,10 +465,12 @@ class _CommitLoader:
         )
         assignments |= {each.id: each for each in expanded}
         self.broken |= twice
+        modules = {**modules, **derived.modules}
         names = {name: requirement_renames(each) for name, each in modules.items()}
-        return {
+        current = {
             id_: with_current_names(each, names.get(each.module, {})) for id_, each in assignments.items()
         }
+        return current, modules
 
     def _check_sources(self, assignment: Assignment, nodes: Mapping[str, Node]) -> None:
         """Refuse pending database copies from unknown nodes. After the copy, the node may be removed."""
@@ -491,7 +498,7 @@ class _CommitLoader:
         more = f"; {count - 1} more assignments refer to it" if count > 1 else ""
         message = f"there is no {kind} `{name}`{more}"
         answers = [suggest(name, known, kind), Fix(f"or add {place}")]
-        if at.file.startswith("assignments/") and (near := closest_match(name, known)):
+        if at.file.startswith("assignments/") and not at.keys and (near := closest_match(name, known)):
             answers[0] = Fix(
                 answers[0].text, self._rename_command(at.file, kind, near), is_spelling_guess=True
             )
@@ -565,7 +572,9 @@ class _CommitLoader:
             written = ValueLayers(At(file), value.get("mesh", {}), value.get("labels", {}))
             layers[name] = layers_with_current_names(written, requirement_renames(modules.get(name)))
             if name in modules:
-                module_assignments = [each for each in assignments.values() if each.module == name]
+                module_assignments = [
+                    each for each in assignments.values() if name in (each.module, each.instance_of)
+                ]
                 self.refusals += check_layers(
                     layers[name], modules[name], contracts, module_assignments, nodes
                 )
@@ -623,7 +632,7 @@ def _runtime_failure_refusals(
     modules: Mapping[str, Module], assignments: Mapping[str, Assignment]
 ) -> list[Refusal]:
     """Return refusals for assigned modules that are certain to fail. The lint covers unassigned ones."""
-    assigned = {each.module for each in assignments.values()}
+    assigned = {each.source_module for each in assignments.values()}
     return [
         flaw.refusal
         for module in modules.values()
