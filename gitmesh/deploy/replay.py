@@ -17,6 +17,7 @@ from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.frozen_text import FIRST_DEPLOYED, find_first_deployed
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX, preview_purge_id
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
@@ -109,8 +110,9 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
             continue
         if record != EMPTY:  # only an empty record starts in the newest formats
             record = replace(record, next_orphan=max(record.next_orphan, first + RESTORE_GAP))
-        record = apply_confirmations(record, record.purging.keys() - set(mesh.purges))
+        record = apply_confirmations(record, _ended_purges(record, mesh))
         known = {*record.orphans, *record.purging, *backup_purges(record, *RemovedState)}
+        known.update(id_ for id_ in mesh.purges if id_.startswith(PREVIEW_PURGE_PREFIX))
         if new := set(mesh.purges) - known - unmatched:
             record, unmatched = _match_purged_orphans(
                 _confirm_all_moves(record), mesh, unmatched | new, first
@@ -128,6 +130,15 @@ def _replay_commits(cache: Path, record: Record, history: Sequence[str]) -> tupl
     return replace(
         record, next_orphan=first
     ) if record.next_orphan == first + RESTORE_GAP else record, resolved
+
+
+def _ended_purges(record: Record, mesh: Mesh) -> list[str]:
+    """Return the orphans whose purge is no longer requested, and so is assumed to be complete."""
+    return [
+        id_
+        for id_, each in record.purging.items()
+        if id_ not in mesh.purges and preview_purge_id(each.assignment) not in mesh.purges
+    ]
 
 
 def _candidate_records(record: Record, unmatched: Collection[str]) -> Iterator[Record]:

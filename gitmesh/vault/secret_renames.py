@@ -164,7 +164,7 @@ def _purged_identities(record: Record, orphans: Mapping[str, SecretState]) -> It
         needed = any(
             name in assigned or name in owners or name.startswith(unknown) for name in _past_owners(each)
         )
-        if each.going and not needed:
+        if (each.going or each.disposable) and not needed:
             yield identity
 
 

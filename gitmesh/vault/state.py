@@ -46,6 +46,7 @@ class SecretState(Struct, frozen=True):
     - `fixed`: the application accepts no other value, except after a fresh start.
     - `begun`: the number of fresh starts of the secret or, for a login, of its resource.
     - `going`: the secret's data is being purged.
+    - `disposable`: it belongs to a preview, so it is dropped as soon as no data needs it.
     """
 
     version: Count
@@ -64,6 +65,7 @@ class SecretState(Struct, frozen=True):
     fixed: bool | None = None
     begun: Count | None = None
     going: bool | None = None
+    disposable: bool | None = None
     # The first of the two logins, which identified the secret before vaults stored identities.
     login: Word | None = None
 

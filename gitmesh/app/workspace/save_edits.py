@@ -72,7 +72,8 @@ class MeshEdit(Struct, frozen=True):
         }
         if self.checkout.record.dropped:
             after = self.checkout.with_files(changes)
-            if after.mesh.assignments.keys() != self.checkout.mesh.assignments.keys():
+            old, new = self.checkout.mesh.assignments, after.mesh.assignments
+            if any(not (new.get(id_) or old[id_]).disposable for id_ in old.keys() ^ new.keys()):
                 changes.update(clear_spent_allowances(after))
         return changes
 

@@ -29,6 +29,7 @@ from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.ids import node_of, orphan_order
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.model.preview import preview_purge_id
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, PurgedResource, Record, Resource
 from gitmesh.core.model.transfer import replaced_paths
 
@@ -75,14 +76,31 @@ def update_orphans(
             continue
         orphan, key = replace(recorded, gone=False), _copy_key(recorded)
         if key in in_use:
-            reclaimed[id_] = ReclaimedOrphan(*in_use[key], orphan)
+            # A reopened preview uses whatever its purge has left, and waits for nothing.
+            if not (orphan.disposable and after.of(in_use[key][0]).disposable):
+                reclaimed[id_] = ReclaimedOrphan(*in_use[key], orphan)
         else:
             (purging if state == Purging() else orphans)[id_] = orphan
     after = _with_expected(after, (each for id_, each in reclaimed.items() if id_ in before.purging))
     after = replace(after, orphans=orphans, purging=purging, next_orphan=before.next_orphan)
     candidates = [each for each in candidates if _copy_key(each) not in in_use]
     candidates.sort(key=lambda each: (each.assignment, each.requirement, _copy_key(each)))
-    return with_new_orphans(after, candidates) if candidates else after, reclaimed
+    after = with_new_orphans(after, candidates) if candidates else after
+    return _with_preview_purges(mesh, after), reclaimed
+
+
+def _with_preview_purges(mesh: Mesh, record: Record) -> Record:
+    """Start or continue the purges of closed previews, including data that this commit orphans.
+
+    Unlike a request by ID, such a request does not keep an orphan in the record once its node deleted it.
+    """
+    orphans, purging = dict(record.orphans), dict(record.purging)
+    for id_, orphan in record.orphans.items():
+        if orphan.disposable and preview_purge_id(orphan.assignment) in mesh.purges:
+            del orphans[id_]
+            if _is_traceable(mesh, record, orphan):
+                purging[id_] = orphan
+    return replace(record, orphans=orphans, purging=purging)
 
 
 def with_new_orphans(record: Record, copies: Iterable[Orphan]) -> Record:
@@ -160,6 +178,8 @@ def with_purged(mesh: Mesh, before: Record, after: Record) -> Record:
         return after
     found = {provider: list(each) for provider, each in before.purged.items()}
     for _, each in sorted(before.purging.items(), key=lambda item: orphan_order(item[0])):
+        if each.disposable:
+            continue  # previews would soon displace the entries of real services
         contract = mesh.contracts.get(each.contract)
         if each.kind == "resource" and contract is not None and contract.credential is not None:
             gone = PurgedResource(each.contract, each.as_, f"{each.assignment}.{each.requirement}")

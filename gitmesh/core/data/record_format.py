@@ -124,4 +124,5 @@ def orphan_at(id_: str, entry: AssignmentRecord, name: str, at: DataOrigin) -> O
         where=at.location,
         contract=resource.contract if resource else "",
         as_=(resource or entry).as_,
+        disposable=entry.disposable,
     )

@@ -43,7 +43,7 @@ def with_unassigned(before: Record, after: Record) -> Record:
     left = {
         entry.as_: _unassigned_entry(id_, entry)
         for id_, entry in before.assignments.items()
-        if id_ not in after.assignments
+        if id_ not in after.assignments and not entry.disposable
     }
     orphaned = {each.as_ for each in (*after.orphans.values(), *after.purging.values())}
     orphaned |= {each.spec.as_ for each in after.transfers.values()}

@@ -138,6 +138,8 @@ class AssignmentRecord(Struct, frozen=True):
     """The edge's former nodes that forward to it. Empty keeps their port, whose removal would restart it."""
     former_ports: Mapping[str, Mapping[str, int]] | None = None
     """By the node that the assignment last left, the ports that it had there."""
+    disposable: bool = False
+    """Whether it is a preview. Its orphans carry the same mark."""
 
     def has_moved(self, requirement: str) -> bool:
         """Return whether the recorded `moved` setting covers `requirement`."""
@@ -161,6 +163,7 @@ class Orphan(Struct, frozen=True):
     as_: str = ""
     versions: Mapping[str, str] = field(default_factory=dict)
     gone: bool = False
+    disposable: bool = False
 
     @property
     def at(self) -> DataOrigin:

@@ -22,7 +22,9 @@ _MESH_SEATS = frozenset({"mesh-vault", "mesh-git", "mesh-controller"})
 
 
 def is_application(mesh: Mesh, id_: str) -> bool:
-    """Return False for the mesh's own services, whose directories may hold private keys (C3)."""
+    """Return False for previews, and the mesh's own services, whose directories may hold keys (C3)."""
+    if id_ in mesh.assignments and mesh.assignments[id_].disposable:
+        return False
     return not _MESH_SEATS.intersection(mesh.modules[module_of(id_)].seats)
 
 

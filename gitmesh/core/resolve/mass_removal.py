@@ -74,7 +74,8 @@ def used_allowances(mesh: Mesh, record: Record) -> tuple[str, ...]:
     A used entry stays valid while the same assignments are resolved again, as in every renewal.
     """
     removed = _removed_by_node(mesh, record)
-    again = record.assignments.keys() == mesh.assignments.keys()
+    changed = record.assignments.keys() ^ mesh.assignments.keys()
+    again = all((mesh.assignments.get(id_) or record.of(id_)).disposable for id_ in changed)
     return tuple(
         sorted(
             name
@@ -87,7 +88,8 @@ def used_allowances(mesh: Mesh, record: Record) -> tuple[str, ...]:
 def _removed_by_node(mesh: Mesh, record: Record) -> dict[str, list[str]]:
     removed: dict[str, list[str]] = {}
     for each in sorted(record.assignments.keys() - mesh.assignments.keys()):
-        removed.setdefault(node_of(each), []).append(each)
+        if not record.of(each).disposable:
+            removed.setdefault(node_of(each), []).append(each)
     return removed
 
 
@@ -96,8 +98,9 @@ def _mass_removals(
 ) -> dict[str, list[str]]:
     """Return the entries of `dropped` that empty a node, or all of them if most of the mesh is removed."""
     count = sum(map(len, removed.values()))
-    most = count >= MIN_MASS_REMOVAL and 2 * count > len(record.assignments)
-    previous = Counter(node_of(each) for each in record.assignments) if dropped else Counter()
+    services = [id_ for id_, each in record.assignments.items() if not each.disposable]
+    most = count >= MIN_MASS_REMOVAL and 2 * count > len(services)
+    previous = Counter(map(node_of, services)) if dropped else Counter()
     return {name: ids for name, ids in dropped.items() if ids and (most or len(ids) == previous[name])}
 
 

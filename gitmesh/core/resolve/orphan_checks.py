@@ -10,6 +10,7 @@ from gitmesh.core.data.unassigned import is_same_path, was_at_other_provider
 from gitmesh.core.model.backup import BACKUP_PURGE_PREFIX, RemovedState
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, drop_fix
 
@@ -27,7 +28,8 @@ def check_orphans(
             yield _occupied_target_refusal(mesh, id_, each, after.assignments[each.assignment].as_)
     backups = backup_purges(after, RemovedState.PURGING, RemovedState.PURGED)
     for number, id_ in enumerate(mesh.purges):
-        if id_ not in after.purging and id_ not in backups:
+        # A preview may be closed before any deploy has recorded it.
+        if id_ not in after.purging and id_ not in backups and not id_.startswith(PREVIEW_PURGE_PREFIX):
             yield _purge_refusal(At("purges.yaml", (number,)), id_, reclaimed.get(id_), before.orphans)
 
 

@@ -305,7 +305,7 @@ def _can_move_automatically(mesh: Mesh, assignment: Assignment, record: Record) 
     """Return False for git, the controller and the vault, which a handover needs."""
     if "mesh-edge" in mesh.modules[assignment.module].seats:
         return can_read(record.formats or FIRST_RELEASE, V0_4)  # older nodes do not forward its ports
-    return is_application(mesh, assignment.id)
+    return bool(assignment.disposable) or is_application(mesh, assignment.id)
 
 
 def _upgradable_cluster(

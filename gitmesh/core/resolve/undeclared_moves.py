@@ -44,7 +44,7 @@ def suspected_moves(mesh: Mesh, record: Record, loaded: Iterable[Assignment]) ->
     known = {node_of(id_) for id_ in record.assignments}
     found: dict[tuple[str, str] | str, SuspectedMove] = {}
     for id_, entry in sorted(record.assignments.items()):
-        if id_ not in mesh.assignments and (entry.places or entry.resources):
+        if id_ not in mesh.assignments and (entry.places or entry.resources) and not entry.disposable:
             each = _find_successors(mesh, new, known, id_, entry)
             if each.like:
                 found.setdefault(each.renamed or id_, each)
@@ -113,7 +113,7 @@ def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Ref
 
 def _is_undeclared_new(each: Assignment, record: Record) -> bool:
     """Return whether the assignment is new and has no `fresh`, `as` or spread that explains it."""
-    is_declared = each.fresh or each.as_ is not None or each.spread is not None
+    is_declared = each.fresh or each.as_ is not None or each.spread is not None or each.disposable
     return not is_declared and each.id not in record.assignments
 
 

@@ -78,6 +78,8 @@ def purge(
                 forget(root, orphan.where, declaration)
                 if _delete_directory(root, orphan.where):
                     purged.done.append(f"purged {id_}: {root.shown(orphan.where)}")
+                if orphan.disposable:
+                    root.remove_directory(orphan.where.rpartition("/")[0])  # only if it is empty
             except (OSError, PathEscapeError, ContainerError) as error:
                 purged.failed[id_] = f"{root.shown(orphan.where)} was not purged: {error_reason(error)}"
                 continue

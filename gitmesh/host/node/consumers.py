@@ -26,6 +26,7 @@ class ServedRequirement(Struct, frozen=True):
     - `gone`: the Unix time since when the resource is missing, or 0.
     - `lingers`: the time since when a retired login still has sessions.
     - `closed`, `purged`: whether a removed consumer's logins, and also its data, were deleted.
+    - `disposable`: whether it was a preview, which is forgotten after its purge.
     - `answered`: the answer of the module's own program, which uses it to find a renamed resource.
     """
 
@@ -38,6 +39,7 @@ class ServedRequirement(Struct, frozen=True):
     lingers: int = 0
     closed: bool = False
     purged: bool = False
+    disposable: bool = False
     answered: Mapping[str, Json] = field(default_factory=dict)
 
     def may_create(self, begun: int, moved: bool) -> bool:

@@ -59,9 +59,12 @@ class Deprovisioner(Struct, frozen=True):
         """
         declared = declared_keys(self.declaration)
         served = {key: each for key, each in before.consumers.items() if key in declared}
+        purging = {
+            resource_key(each.where, each.contract, each.as_) for each in self.declaration.purging.values()
+        }
         kept = {}
         for key, each in sorted(before.consumers.items()):
-            if key not in declared:
+            if key not in declared and (key in purging or not each.disposable):
                 after = self._remove_consumer(key, replace(each, left=each.left or seq), each, stopped)
                 if after is not None:
                     kept[key] = after
@@ -164,7 +167,9 @@ class Deprovisioner(Struct, frozen=True):
                 done.append(id_)
             elif self._run_action(description, orphan.where, orphan.contract, consumer, _purge_at_backend):
                 done.append(id_)
-                kept[key] = ServedRequirement(consumer.to, login=True, left=seq, closed=True, purged=True)
+                kept[key] = ServedRequirement(
+                    consumer.to, login=True, left=seq, closed=True, purged=True, disposable=orphan.disposable
+                )
         return tuple(done)
 
     def _run_action(
