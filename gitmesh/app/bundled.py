@@ -235,6 +235,11 @@ def prepare_bundled_update(checkout: Checkout, name: str | None, *, truncate: bo
 
 def _select_definitions(checkout: Checkout, name: str | None) -> list[str]:
     """Return the main files of the mesh's bundled definitions that have this name, or of all of them."""
+    if (module := checkout.mesh.modules.get(name or "")) and module.derived_from:
+        raise UsageError(
+            f"`{name}` is an instance, and is updated with its module",
+            f"gitmesh catalogue update {module.derived_from}",
+        )
     known = definitions(checkout.files)
     origins = {main: origin_of(checkout.files, main) for main in known if name in (None, known[main])}
     if name in shipped_modules() and not origins:

@@ -67,7 +67,7 @@ def lint(
     warnings = list(also(mesh))
     own_names = {mesh.name, *mesh.nodes} - {""}
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
-    for module in mesh.modules.values():
+    for module in mesh.defined_modules().values():
         # A vendored module is independent of this mesh, so a matching node name is a coincidence.
         refusals += hard_coded_refusals(module, () if _is_vendored(module) else own_names)
         # Refuse even without a version tag: the next digest might start without the existing data.
@@ -84,7 +84,7 @@ def lint(
     warnings = [relocate_refusal(each, mesh.dropped_in) for each in warnings]
     refused_at = {each.at.of_value() for each in refusals}
     warnings = [each for each in warnings if each.at not in refused_at]
-    counted = [each for module in mesh.modules.values() for each in _module_exemptions(module)]
+    counted = [each for module in mesh.defined_modules().values() for each in _module_exemptions(module)]
     return LintResult(sort_refusals(refusals), tuple(counted), sort_refusals(warnings))
 
 

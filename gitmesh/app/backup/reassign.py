@@ -57,10 +57,12 @@ def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> R
 def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) -> Changes:
     """Return the file that assigns the application as `id_`, with its last settings."""
     module, node = module_of(id_), checkout.mesh.nodes.get(node_of(id_))
-    if not checkout.has_module_files(module):
+    blob = content_before_deletion(checkout.folder, _path_of(removed.assignment))
+    service = checkout.with_files({_path_of(id_): blob}).mesh.assignments.get(id_)
+    if service and not checkout.has_module_files(service.source_module):
         raise CommandError(
-            f"the module `{module}` was deleted; bring it back from the history first",
-            f"git log --diff-filter=D -- '*modules/{module}/*'",
+            f"the module `{service.source_module}` was deleted; bring it back from the history first",
+            f"git log --diff-filter=D -- '*modules/{service.source_module}/*'",
         )
     if node is None or node.state == "revoked":
         raise CommandError(f"`{node_of(id_)}` is not an active node", f"gitmesh restore {module}@NODE")
@@ -69,7 +71,6 @@ def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) 
             f"{id_} now names another application\nunassign it first, or commit an assignment on "
             f"another node with `as: {removed.identity}` and restore that"
         )
-    blob = content_before_deletion(checkout.folder, _path_of(removed.assignment))
     with edit_errors(path):
         blob = put(blob, ["as"], removed.identity)
         for key in _PAST_REQUESTS:

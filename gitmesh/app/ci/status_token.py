@@ -63,7 +63,9 @@ def _find_controller_job(checkout: Checkout) -> tuple[str, str, str]:
         if module is None or "mesh-controller" not in assignment.holds:
             continue
         path = (
-            module.at.file if module.at.file.startswith("modules/") else f"modules/{module.name}/{OVERRIDE}"
+            module.at.file
+            if module.at.file.startswith("modules/")
+            else f"modules/{module.source_name}/{OVERRIDE}"
         )
         for name, job in module.jobs.items():
             if is_deploy([with_placeholders(each) for each in job.spec.command]):

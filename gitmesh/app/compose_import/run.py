@@ -60,6 +60,10 @@ def import_compose(
     module = to_module_name(name or project.name)
     if name is not None and name != module:
         raise UsageError(f"`{name}` is not a valid module name", f"gitmesh import compose … --name {module}")
+    if any(each.instance_of for each in checkout.assignments_of(module)):
+        raise UsageError(
+            f"`{module}` is already the name of an instance", "gitmesh import compose … --name NAME"
+        )
     before = checkout
     replaced: dict[str, bytes | None] = dict.fromkeys(unused_starter_files(checkout, module))
     if replaced:

@@ -30,7 +30,9 @@ def is_dns_credentials(mesh: Mesh, secret_id: str) -> bool:
     """Return whether the secret is for the bundled lego module, which the mesh may not have yet."""
     assignment, _, requirement = secret_id.partition(".")
     is_bundled = LEGO not in mesh.modules or EDGE_CERTIFICATE in mesh.modules[LEGO].provides
-    return is_bundled and requirement == "credentials" and module_of(assignment) == LEGO
+    service = mesh.assignments.get(assignment)
+    module = service.source_module if service else module_of(assignment)
+    return is_bundled and requirement == "credentials" and module == LEGO
 
 
 def prepare_dns_credentials(value: Secret) -> Secret:

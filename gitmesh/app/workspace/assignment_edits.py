@@ -184,10 +184,12 @@ def ineffective_unset_warning(edit: MeshEdit, key: str) -> str | None:
 def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdit:
     """Extend an edit of `key` to remove the handed secrets that only its previous value referred to."""
     before = edit.checkout
-    settings = (one for each in before.assignments_of(module.name) for one in settings_of(before.mesh, each))
+    settings = (
+        one for each in before.services_running(module.name) for one in settings_of(before.mesh, each)
+    )
     names = {each.secret for each in settings if each.key.text == key and each.secret}
     if is_secret_parameter(before.mesh, module, key):
-        names = {str(each.values.get(key)) for each in before.assignments_of(module.name)}
+        names = {str(each.values.get(key)) for each in before.services_running(module.name)}
     files = {**before.files, **edit.changes} if names else {}
     unused = {
         f"handed/{name}.yaml": None
@@ -219,6 +221,11 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, lab
     if "." in key and not setting_key(definition, key):
         check_setting_key(mesh, definition, key)
         raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module} {key}=VALUE")
+    if definition.derived_from:
+        raise UsageError(
+            f"`{module}` is an instance, and shared values belong to its module `{definition.derived_from}`",
+            f"gitmesh set {module} {key}=VALUE  # for this instance only",
+        )
     path = f"values/{module}.yaml"
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
     keys = ["mesh", key] if label is None else ["labels", label, key]
@@ -230,7 +237,7 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, lab
         if not draft.blob:
             add_values_headings(draft, definition)
         draft.put(keys, typed)
-    touched = [each.id for each in checkout.assignments_of(module)]
+    touched = [each.id for each in checkout.services_running(module)]
     # Remove the file with its last value.
     blob = (
         draft.blob

@@ -40,14 +40,14 @@ def explain_subject(
 def _mask_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) -> tuple[Explanation, ...]:
     """Mask every field that contains a value that `check` reports as a plaintext password."""
     assigned = mesh.assignments[assignment]
-    layers = mesh.values.get(assigned.module)
+    layers = mesh.values.get(assigned.source_module)
     given = [assigned.values, *((layers.mesh, *layers.labels.values()) if layers else ())]
     warned = {each.subject for each in plaintext_password_warnings(mesh)}
     hidden = {
         text
         for values in given
         for key, value in values.items()
-        if warned & {f"{assignment}.{key}", f"{assigned.module}.{key}"}
+        if warned & {f"{assignment}.{key}", f"{assigned.source_module}.{key}"}
         for text in _scalar_texts(value)
     }
 
@@ -76,16 +76,17 @@ def _parse_subject(
     requirement, _, field = rest.partition(".")
     assignment = select_id(assignment, mesh.assignments, "service", refused=refusals)
     assigned = mesh.assignments[assignment]
-    module = mesh.modules.get(assigned.module)
+    module = mesh.modules.get(assigned.source_module)
     if module is None:
-        raise CommandError(f"the module `{assigned.module}` cannot be read", "gitmesh check")
+        raise CommandError(f"the module `{assigned.source_module}` cannot be read", "gitmesh check")
     for each in settings_of(mesh, assigned):
         if each.key.text == rest:
             return assignment, each.requirement.name, None
     if requirement and requirement not in configured_module(mesh, assigned).requires:
         hint = did_you_mean(requirement, list(module.requires))
         raise UsageError(
-            f"`{assigned.module}` has no requirement `{requirement}`{hint}", f"gitmesh explain {assignment}"
+            f"`{assigned.source_module}` has no requirement `{requirement}`{hint}",
+            f"gitmesh explain {assignment}",
         )
     return assignment, requirement or None, field or None
 

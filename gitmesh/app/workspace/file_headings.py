@@ -41,7 +41,7 @@ def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
     """Add headings to a module's shared values file, for the mesh and each label of its nodes."""
     mesh = draft.checkout.mesh
     values = {key: about for key, about in _value_headings(mesh, module).items() if "." not in key}
-    on = {each.node for each in draft.checkout.assignments_of(module.name)}
+    on = {each.node for each in draft.checkout.services_running(module.name)}
     labels = sorted({label for node in mesh.nodes.values() if node.name in on for label in node.labels})
     _add_headings(draft, {("mesh",): values, **{("labels", label): values for label in labels}})
 

@@ -97,6 +97,8 @@ def _with_bundled_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
     assigned = (each.node for each in mesh.assignments.values() if each.module == name)
     node = min(assigned, default=min(mesh.nodes) if len(mesh.nodes) == 1 else "NODE")
     copy = Fix("copy the bundled module into this mesh", f"gitmesh assign {name} {node}")
+    if (service := mesh.assignments.get(refusal.subject)) and service.instance_of:
+        copy = replace(copy, command=f"gitmesh add {service.id}")
     others = (each for each in refusal.answers if not each.is_spelling_guess)
     return replace(refusal, answers=(copy, *others))
 

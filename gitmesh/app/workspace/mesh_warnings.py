@@ -52,7 +52,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += unused_setting_warnings(checkout, resolution, int(time.time()))
     found += uncovered_name_warnings(resolution.reader)
     found += untracked_warnings(checkout)
-    for name in {each.module for each in mesh.assignments.values()}:
+    for name in {each.source_module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [
             *provision_warnings(module),

@@ -37,9 +37,12 @@ def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:
         return _move_service(checkout, name, to)
     if to in mesh.modules:
         return rename_module(checkout, name, to)
+    kind, paths = "module", f"modules/{name} modules/{to}"
+    if instance := next((each for each in checkout.assignments_of(name) if each.instance_of), None):
+        kind, paths = "instance", f"{instance.at.file} assignments/{instance.node}/{to}.yaml"
     raise UsageError(
         f"unknown node `{to}`; available: {first_and_more(sorted(mesh.nodes))}\n"
-        f"to rename the module instead, first run: git mv modules/{name} modules/{to}",
+        f"to rename the {kind} instead, first run: git mv {paths}",
         f"gitmesh move {name} {closest_match(to, mesh.nodes) or 'NODE'}",
     )
 
@@ -99,7 +102,7 @@ def _check_move(checkout: Checkout, old: str, new: str) -> None:
     require_module(mesh, module)
     if new in mesh.assignments:
         raise UsageError(
-            f"`{module}` is already assigned to `{node}`, and a module can run only once per node"
+            f"`{module}` is already assigned to `{node}`, and each service on a node needs its own name"
         )
     assignment = mesh.assignments[old]
     if assignment.spread is not None:
@@ -132,14 +135,11 @@ def rename_module(checkout: Checkout, old: str, new: str) -> MeshEdit:
             fix,
         )
     names = assignment_renames(checkout, lambda id_: _rename_module_in_id(id_, old, new))
+    if taken := [to for id_, to in names.items() if id_ in mesh.assignments and to in mesh.assignments]:
+        raise UsageError(f"{taken[0]} already exists")
     changes |= rename_in_files(checkout, names)
-    for path, blob in checkout.files.items():
-        if path.startswith("spreads/") and _read_module_key(checkout, path) == old:
-            with edit_errors(path):
-                changes[path] = put(changes.get(path) or blob, ["module"], new)
-    values = f"values/{old}.yaml"
-    if values in checkout.files:
-        changes |= {values: None, f"values/{new}.yaml": checkout.files[values]}
+    if mesh.modules[new].derived_from is None:
+        changes |= _rename_definition_references(checkout.with_files(changes), old, new)
     if not changes:
         raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
     return MeshEdit(
@@ -148,6 +148,18 @@ def rename_module(checkout: Checkout, old: str, new: str) -> MeshEdit:
         list(names.values()),
         ["the module's identities, databases and directories are unchanged"],
     )
+
+
+def _rename_definition_references(checkout: Checkout, old: str, new: str) -> Changes:
+    """Return the changes to the spreads, named instances and shared values of a renamed module."""
+    changes = Changes()
+    for path, blob in checkout.files.items():
+        if path.startswith(("spreads/", "assignments/")) and _read_module_key(checkout, path) == old:
+            with edit_errors(path):
+                changes[path] = put(blob, ["module"], new)
+    if (values := f"values/{old}.yaml") in checkout.files:
+        changes |= {values: None, f"values/{new}.yaml": checkout.files[values]}
+    return changes
 
 
 def _read_module_key(checkout: Checkout, path: str) -> Json:

@@ -44,7 +44,7 @@ def plaintext_password_warnings(mesh: Mesh) -> tuple[Refusal, ...]:
 
 def _environment_warnings(mesh: Mesh) -> Iterator[Refusal]:
     """Yield warnings for literal passwords in the environment variables of the mesh's own modules."""
-    for module in (each for each in mesh.modules.values() if each.at.file.startswith("modules/")):
+    for module in (each for each in mesh.defined_modules().values() if each.at.file.startswith("modules/")):
         for spot in (each for each in module.texts if each.at.keys[-2:-1] == ("env",)):
             name = str(spot.at.keys[-1])
             match spot.text:

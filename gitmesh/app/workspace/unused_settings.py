@@ -109,7 +109,7 @@ def _inapplicable_settings(resolution: Resolution, now: int) -> Iterator[_Findin
                 f"{node.pause.until} is in the past, so `{node.name}` is not paused",
                 Fix("set a later time, or remove the pause", f"gitmesh node resume {node.name}"),
             )
-    for module in mesh.modules.values():
+    for module in mesh.defined_modules().values():
         for job in module.jobs.values():
             if misreading := misread_time_list(job.schedule):
                 yield job.at.child("at").of_value(), misreading, Fix(TIME_LIST_HINT)

@@ -31,7 +31,8 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     Git and the vault need a manual copy, as do all services if `gitmesh` in mesh.yaml is older than 0.3.0.
     `gitmesh plan` shows which data moves automatically, and which DNS records and public ports change.
 
-    With NEW-NAME, updates every reference to a module whose folder you already renamed.
+    With NEW-NAME, updates every reference to a module whose folder you already renamed, or to a named
+    instance whose file you already renamed.
 
     If you already renamed some files by hand, only the remaining changes are written. Commit all the changes
     together.

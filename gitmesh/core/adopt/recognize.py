@@ -61,7 +61,7 @@ def _best_modules(mesh: Mesh, inspected: RunningContainer) -> list[Module]:
     """Return the modules that run the container's image and best match its mounts and name."""
     fits = {
         name: max(_match_score(each, inspected) for each in same)
-        for name, module in mesh.modules.items()
+        for name, module in mesh.defined_modules().items()
         if (same := _containers_with_same_image(module, inspected))
     }
     return [mesh.modules[name] for name, fit in sorted(fits.items()) if fit == max(fits.values())]

@@ -150,7 +150,9 @@ def digest_inputs(resolution: Resolution) -> Inputs:
 
     digests = {}
     # Unlike JSON, `repr` distinguishes a module's texts from its lists.
-    modules = {name: _digest_repr((each, mesh.values.get(name))) for name, each in mesh.modules.items()}
+    modules = {
+        name: _digest_repr((each, mesh.values.get(each.source_name))) for name, each in mesh.modules.items()
+    }
     for id_, each in mesh.assignments.items():
         entry = record.of(id_)
         row = _encode_sorted(

@@ -134,7 +134,7 @@ def _own_value(container: Container, key: SettingKey) -> object:
 def value_layers(mesh: Mesh, assignment: Assignment) -> Iterator[tuple[Mapping[str, Json], At, list[str]]]:
     """Yield (values, file location, keys) for the assignment, its node's labels and then the mesh (B5)."""
     yield assignment.values, assignment.at, ["values"]
-    if layers := mesh.values.get(assignment.module):
+    if layers := mesh.values.get(assignment.source_module):
         node = mesh.nodes.get(assignment.node)
         for label in sorted(layers.labels.keys() & set(node.labels if node else ())):
             yield layers.labels[label], layers.at, ["labels", label]
@@ -143,7 +143,7 @@ def value_layers(mesh: Mesh, assignment: Assignment) -> Iterator[tuple[Mapping[s
 
 def settings_of(mesh: Mesh, assignment: Assignment) -> list[Setting]:
     """Return the assignment's settings. Those for one container come last, so that they win."""
-    if assignment.module not in mesh.values and not any(map(_parse_key, assignment.values)):
+    if assignment.source_module not in mesh.values and not any(map(_parse_key, assignment.values)):
         return []
     found: dict[str, Setting] = {}
     module = mesh.modules[assignment.module]

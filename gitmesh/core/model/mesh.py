@@ -648,3 +648,7 @@ class Mesh(Struct, frozen=True):
 
     Dependent checks are skipped, so that one mistake causes one refusal.
     """
+
+    def defined_modules(self) -> dict[str, Module]:
+        """Return the modules that have their own files, without those derived for named instances."""
+        return {name: each for name, each in self.modules.items() if each.derived_from is None}

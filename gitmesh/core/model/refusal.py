@@ -61,6 +61,7 @@ class Code(StrEnum):
     CATALOGUE_MISSING = "catalogue-missing"
     # Assignment, node and mesh settings.
     MODULE_UNKNOWN = "module-unknown"
+    MODULE_CHANGED = "module-changed"
     NODE_UNKNOWN = "node-unknown"
     ASSIGNMENT_TWICE = "assignment-twice"
     KEY_UNKNOWN = "key-unknown"

@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import registry_of
-from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind, Requirement, ValueLayers
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.schedule import in_zone
@@ -99,10 +98,12 @@ def _module_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
     before, after = old.mesh.modules, new.mesh.modules
     for name in changed_modules(old.mesh, new.mesh):
         module = after.get(name) or before[name]
+        if module.derived_from:
+            continue
         own = [
             AffectedAssignment(each.id, "uses this module")
             for _, each in _all_assignments(old.mesh, new.mesh)
-            if each.module == name
+            if each.source_module == name
         ]
         served = before.get(name, module).provides != after.get(name, module).provides
         touched = [*own, *(_consumers_of_module(old, new, name) if served else ())]
@@ -117,7 +118,8 @@ def _module_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
 def _consumers_of_module(old: Resolution, new: Resolution, module: str) -> Iterator[AffectedAssignment]:
     for resolution in (new, old):
         for (consumer, name), binding in resolution.bindings.items():
-            if binding.requirement.kind is ProviderKind.MODULE and module_of(binding.by) == module:
+            is_service = binding.requirement.kind is ProviderKind.MODULE
+            if is_service and resolution.mesh.assignments[binding.by].source_module == module:
                 yield AffectedAssignment(consumer, f"gets its {name} from {binding.by}")
 
 
@@ -155,9 +157,9 @@ def _values_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         touched = []
         for mesh, each in _all_assignments(old, new):
             node_labels = sorted(labels.intersection(mesh.nodes[each.node].labels))
-            if each.module == module and before.mesh != after.mesh:
+            if each.source_module == module and before.mesh != after.mesh:
                 touched.append(AffectedAssignment(each.id, "uses this module"))
-            elif each.module == module and node_labels:
+            elif each.source_module == module and node_labels:
                 touched.append(AffectedAssignment(each.id, f"its node has the label {node_labels[0]}"))
         yield _build_change(given.at.file, touched)
 

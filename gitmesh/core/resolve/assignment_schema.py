@@ -22,7 +22,7 @@ from gitmesh.core.resolve.choose import seat_of
 from gitmesh.core.resolve.grants import possible_grants
 
 _PLACEABLE = ("directory", "access", "device", "port")
-_SHARED_DEFINITIONS = ("assignmentId", "path", "portNumber")
+_SHARED_DEFINITIONS = ("assignmentId", "name", "path", "portNumber")
 _CONTAINER_SETTINGS = {
     "patternProperties": {KEY_PATTERN: {"description": "An environment variable or a resource limit."}}
 }
@@ -48,7 +48,7 @@ def assignment_schema(
 
 def spread_schema(general: Schema, mesh: Mesh) -> dict[str, Json]:
     """Return the `general` spread schema, with a conditional section for each module."""
-    modules = sorted(mesh.modules)
+    modules = sorted(mesh.defined_modules())
     of_each = [_if_module(general, mesh, mesh.modules[name]) for name in modules]
     module = {"description": "A module of this mesh.", **_enum_schema(modules)}
     return {

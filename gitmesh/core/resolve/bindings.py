@@ -240,7 +240,7 @@ def missing_value_refusal(
 ) -> Refusal:
     """Return the refusal for a missing operator value (B5). Only an assignment can supply an ask."""
     here = value_fix(assignment.id, key, schema, "set a value for this assignment")
-    many = Fix(f"set a shared value in values/{assignment.module}.yaml, under `mesh` or a label")
+    many = Fix(f"set a shared value in values/{assignment.source_module}.yaml, under `mesh` or a label")
     ask = requirement.kind is ProviderKind.MODULE
     return Refusal(
         Code.VALUE_MISSING,

@@ -65,7 +65,7 @@ def _unsuitable_modules(mesh: Mesh, requirement: Requirement, contract: Contract
     """Return the modules that provide `contract` but reject the requirement's asks, with reasons."""
     return {
         name: why
-        for name, module in mesh.modules.items()
+        for name, module in mesh.defined_modules().items()
         if contract.name in module.provides
         and (why := _rejection_reason(module.provides[contract.name].accepts, requirement, contract))
     }

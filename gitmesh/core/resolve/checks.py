@@ -13,7 +13,7 @@ from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell
 from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
@@ -185,6 +185,28 @@ def _reuse_handed_fixes(mesh: Mesh, assignment: Assignment, name: str) -> Iterat
             )
 
 
+def check_instance_modules(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse to start another module on a named instance's data (G8)."""
+    for each in draft.demand.assignments:
+        entry = draft.demand.known.of(each.id)
+        old, new = entry.instance_of, each.instance_of
+        # If the old module is gone, it was renamed.
+        if old and new and old != new and old in draft.mesh.modules and (entry.places or entry.providers):
+            yield Refusal(
+                Code.MODULE_CHANGED,
+                each.id,
+                f"`{new}` would start on the data that `{each.module}` wrote as an instance of `{old}`",
+                each.at.child("module").of_value(),
+                answers=(
+                    Fix(
+                        f"keep `module: {old}`, and run `{new}` under another name",
+                        edits=(Respell(new, old),),
+                    ),
+                    Fix("or remove the instance and purge its data before you reuse the name"),
+                ),
+            )
+
+
 def check_removals(draft: ResolutionDraft) -> list[Refusal]:
     """Refuse removing providers in use, and mass removals, in which those do not count again (B10)."""
     in_use = list(check_unassigned(draft.mesh, draft.record, draft.demand.needed))
@@ -235,6 +257,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_handed,
     check_secret_requests,
     # Loss of running services or data.
+    check_instance_modules,
     check_fixed_secrets,
     check_removals,
     check_stops,

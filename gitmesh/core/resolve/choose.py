@@ -300,7 +300,9 @@ def _ambiguous_provider_refusal(
 def _no_provider_refusal(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
 ) -> Refusal:
-    providing = {name for name, module in mesh.modules.items() if requirement.contract in module.provides}
+    providing = {
+        name for name, module in mesh.defined_modules().items() if requirement.contract in module.provides
+    }
     answers = tuple(
         Fix(
             f"assign `{name}`, which provides it",

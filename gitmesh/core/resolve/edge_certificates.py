@@ -58,7 +58,7 @@ def _edge_problem(mesh: Mesh, provider: Assignment) -> tuple[str, Fix] | None:
             return f"the proxy in front of {edge.id} terminates TLS", fix
         api = mesh.modules[edge.module].requires.get(provisioner.at or "")
         if api and api.contract == "port":
-            fix = Fix("move the admin API to a socket", f"gitmesh catalogue update {edge.module}")
+            fix = Fix("move the admin API to a socket", f"gitmesh catalogue update {edge.source_module}")
             return f"containers could read the certificate's key at the admin port of {edge.id}", fix
     return None
 

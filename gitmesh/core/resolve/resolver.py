@@ -416,6 +416,7 @@ def _build_record_entries(
             resources=resources.get(each.id, {}),
             was=demand.originals[each.id],
             secrets=fixed.get(each.id, {}),
+            instance_of=each.instance_of,
             disposable=each.disposable is not None,
         )
         for each in demand.assignments

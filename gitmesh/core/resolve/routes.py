@@ -171,7 +171,7 @@ def _option_problems(
         yield Code.ROUTE_BAD, ask, f"{route.by} cannot apply `{ask}`", fix
     elif (api := edge.requires.get(provisioner.at or "")) and api.contract == "port":
         for ask in [each for each in ("sign-in", "allow", "certificate") if each in options][:1]:
-            fix = Fix("move the admin API to a socket", f"gitmesh catalogue update {edge.name}")
+            fix = Fix("move the admin API to a socket", f"gitmesh catalogue update {edge.source_name}")
             message = f"`{ask}` is unsafe, because containers can reconfigure {route.by} at its admin port"
             yield Code.ROUTE_BAD, ask, message, fix
     if "sign-in" in options and FORWARD_AUTH not in mesh.contracts and not mesh.broken:

@@ -133,6 +133,8 @@ def _find_successors(
             return SuspectedMove(gone, machines, ("node", node))
         return SuspectedMove(gone, like)
     same_node = [each for each in new if each.node == node]
+    if entry.instance_of in mesh.modules:
+        same_node = [each for each in same_node if each.source_module == entry.instance_of]
     previous = {*entry.places, *entry.resources}
     fitting = [each for each in same_node if previous <= mesh.modules[each.module].requires.keys()]
     return SuspectedMove(gone, tuple(fitting or same_node), ("module", module))

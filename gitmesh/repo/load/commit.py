@@ -571,7 +571,11 @@ class _CommitLoader:
                 continue
             written = ValueLayers(At(file), value.get("mesh", {}), value.get("labels", {}))
             layers[name] = layers_with_current_names(written, requirement_renames(modules.get(name)))
-            if name in modules:
+            if name in modules and (source := modules[name].derived_from):
+                fix = f"move these values to the instance's assignment, or to values/{source}.yaml"
+                message = f"`{name}` is an instance, not a module"
+                self.refuse(Code.MODULE_UNKNOWN, f"values/{name}", message, At(file), fix)
+            elif name in modules:
                 module_assignments = [
                     each for each in assignments.values() if name in (each.module, each.instance_of)
                 ]
