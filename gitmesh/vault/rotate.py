@@ -204,6 +204,7 @@ class RotationDriver(Struct, frozen=True):
             identity=self.identities[secret],
             fixed=spec.takes in ("first-start", "never") or None,
             begun=self._fresh_start_count(secret) or None,
+            disposable=self.approved.record.of(spec.assignment).disposable or None,
         )
         if before is None:
             return found

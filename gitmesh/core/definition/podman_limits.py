@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.definition.variables import container_parts
+from gitmesh.core.model.container_settings import size_in_bytes
 from gitmesh.core.model.declaration import qualify_image
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.reference import with_placeholders
@@ -115,7 +116,7 @@ def limit_problem(name: str, value: int | str) -> str | None:
 def _check_limits(container: Container) -> Iterator[_Problem]:
     """Yield a problem for each memory, CPU or open-file limit that prevents a start."""
     limits = container.plain.get("limits", {})
-    if (memory := _to_bytes(limits.get("memory", _MIN_MEMORY))) < _MIN_MEMORY:
+    if (memory := size_in_bytes(limits.get("memory", _MIN_MEMORY))) < _MIN_MEMORY:
         yield _Problem(
             container.place("limits", "memory"),
             f"a memory limit of {memory} bytes is too low to start a container",
@@ -145,16 +146,11 @@ def _check_overflows(container: Container) -> Iterator[_Problem]:
         **{("health", key): health.get(key) for key in ("within", "every")},
     }
     for keys, size in sizes.items():
-        if size and _to_bytes(size) > _MAX_BYTES:
+        if size and size_in_bytes(size) > _MAX_BYTES:
             yield _Problem(container.place(*keys), f"the size `{size}` overflows", "use less than 8 EiB")
     for keys, time in durations.items():
         if time and seconds(time) > _MAX_SECONDS:
             yield _Problem(container.place(*keys), f"the time `{time}` overflows", "use at most 292 years")
-
-
-def _to_bytes(size: int | str) -> int:
-    text = str(size).lower()
-    return int(text) if text.isdigit() else int(text[:-1]) << 10 * "bkmgt".index(text[-1])
 
 
 def _check_mount_points(container: Container) -> Iterator[_Problem]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
 from typing import TypeVar
@@ -165,7 +166,7 @@ def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
         module = replace(module, requires=implied | dict(module.requires))
     if (ranges := proxy_ranges(mesh, assignment)) and supports_proxy(module):
         module = with_proxy_port(module, ranges)
-    if not settings:
+    if not (settings or assignment.disposable):
         return module
     runs = {each.at: each for each in module.runs}
     requires, texts = dict(module.requires), list(module.texts)
@@ -176,6 +177,8 @@ def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
             runs[target.at] = _with_setting(runs[target.at], setting, read)
         if setting.secret and not setting.is_file:
             texts.append(ModuleText((read,), setting.at, TextPosition.ENV_FILE, format="env"))
+    if assignment.disposable:
+        runs = {at: _with_memory_at_most(each, mesh.previews.memory) for at, each in runs.items()}
     return replace(
         module,
         requires=requires,
@@ -183,6 +186,19 @@ def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
         containers={name: runs[each.at] for name, each in module.containers.items()},
         jobs={name: replace(each, spec=runs[each.spec.at]) for name, each in module.jobs.items()},
     )
+
+
+def size_in_bytes(size: int | str) -> int:
+    text = str(size).lower()
+    return int(text) if text.isdigit() else int(text[:-1]) << 10 * "bkmgt".index(text[-1])
+
+
+def _with_memory_at_most(container: Container, most: str) -> Container:
+    limits = container.plain.get("limits", {})
+    with suppress(ValueError):  # a malformed setting has its own refusal
+        if 0 < size_in_bytes(limits.get("memory", 0)) <= size_in_bytes(most):
+            return container
+    return replace(container, plain={**container.plain, "limits": {**limits, "memory": most}})
 
 
 def _with_setting(container: Container, setting: Setting, read: Ref) -> Container:

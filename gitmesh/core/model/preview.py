@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.refusal import At, Code, Cost, Fix, Refusal
 
 PREVIEW_PURGE_PREFIX = "preview."
 """Starts a purge request for all data of a closed preview, whose orphans have no IDs yet."""
@@ -35,3 +36,13 @@ def preview_name(template: str, number: int) -> str:
 
 def preview_number(name: str) -> str:
     return name.rpartition("-pr-")[2]
+
+
+def preview_refusal(id_: str, at: At, message: str, advice: str) -> Refusal:
+    """Return a refusal of the assignment in the file `at`. Its fixes are `advice` and closing the preview."""
+    template, _, number = module_of(id_).rpartition("-pr-")
+    fixes = [Fix(advice)]
+    if template:
+        command = f"gitmesh preview {template} {number} --close"
+        fixes.append(Fix("or close the preview, if it is open", command, cost=Cost.LOSES_DATA))
+    return Refusal(Code.PREVIEW_REFUSED, id_, message, at.child("disposable"), answers=tuple(fixes))

@@ -107,6 +107,8 @@ class Code(StrEnum):
     UPGRADE_UNSAID = "upgrade-unsaid"
     SECRET_UNFIT = "secret-unfit"  # noqa: S105 - not a secret
     ORPHAN_FOUND = "orphan-found"
+    PREVIEW_LIMIT = "preview-limit"
+    PREVIEW_REFUSED = "preview-refused"
     PURGE_REFUSED = "purge-refused"
     HANDED_MISSING = "handed-missing"
     ROTATION_REFUSED = "rotation-refused"

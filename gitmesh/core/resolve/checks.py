@@ -31,6 +31,7 @@ from gitmesh.core.resolve.move_checks import check_moves, check_returns
 from gitmesh.core.resolve.newer_keys import check_newer_keys
 from gitmesh.core.resolve.oidc_clients import check_own_clients
 from gitmesh.core.resolve.orphan_checks import check_older_copies, check_orphans
+from gitmesh.core.resolve.previews import check_previews
 from gitmesh.core.resolve.provider_changes import check_unassigned
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -247,6 +248,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_backup_exclusions,
     check_connections,
     check_grants,
+    check_previews,
     check_switched_ports,
     check_addresses,
     # Prerequisites for starting.

@@ -24,7 +24,7 @@ def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
             directories.setdefault(each.consumer.node, []).append(each)
     for assignment in draft.demand.assignments:
         for grant, at in _required_grants(mesh, assignment, bindings, directories.get(assignment.node, ())):
-            if grant not in assignment.grants:
+            if grant not in assignment.grants and not assignment.disposable:  # a preview has its own refusal
                 yield Refusal(
                     Code.GRANT_MISSING,
                     assignment.id,
@@ -52,7 +52,7 @@ def _grant_fix(assignment: Assignment, grant: str) -> Fix:
 
 def possible_grants(module: Module) -> list[str]:
     """Return every grant that an assignment of `module` could need, whatever paths it uses."""
-    found = [grant for each in module.runs for grant, _ in _container_grants(each)]
+    found = [grant for each in module.runs for grant, _ in container_grants(each)]
     reached = [each for each in module.requires.values() if each.contract in ("device", "access")]
     return sorted({*found, *(f"{each.contract}:{each.name}" for each in reached)})
 
@@ -66,7 +66,7 @@ def _required_grants(
     """Yield (grant, source location) for each needed grant. `directories` are all those on the node."""
     module = mesh.modules[assignment.module]
     for container in module.runs:
-        yield from _container_grants(container)
+        yield from container_grants(container)
     for requirement in module.requires.values():
         if requirement.kind is not ProviderKind.HOST or requirement.contract not in ("device", "access"):
             continue
@@ -101,7 +101,7 @@ def _overlaps_any(location: str, folders: Iterable[str]) -> bool:
     return any(path.startswith(each) or each.startswith(path) for each in others)
 
 
-def _container_grants(container: Container) -> Iterator[tuple[str, At]]:
+def container_grants(container: Container) -> Iterator[tuple[str, At]]:
     plain = container.plain
     if plain.get("network") == "host":
         yield "host-network", container.at.child("network")

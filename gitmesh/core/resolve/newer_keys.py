@@ -12,6 +12,7 @@ from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Module, ProviderKind
+from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -27,6 +28,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
             if (key := f"backup.{name}") in KEY_RELEASES[KeyScope.MESH]:
                 use = f"the mesh uses `{key}`"
                 yield from gate.check(KeyScope.MESH, key, "mesh.yaml", use, at.child(name))
+    if mesh.previews != PreviewSettings():
+        at = At("mesh.yaml", ("previews",))
+        yield from gate.check(KeyScope.MESH, "previews", "mesh.yaml", "the mesh uses `previews`", at)
     if mesh.check_images:
         at = At("mesh.yaml", (CHECK_IMAGES,))
         yield from gate.check(KeyScope.MESH, CHECK_IMAGES, "mesh.yaml", f"the mesh uses `{CHECK_IMAGES}`", at)

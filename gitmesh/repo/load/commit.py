@@ -20,6 +20,7 @@ from gitmesh.core.definition.unused import check_unread, consumed_fields
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Module, Node, ValueLayers
+from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import (
     At,
     Code,
@@ -80,6 +81,7 @@ from gitmesh.repo.load.override import (
     replaced_keys,
 )
 from gitmesh.repo.load.paths import classify_paths
+from gitmesh.repo.load.previews import derive_previews
 from gitmesh.repo.load.request_files import OPTIONS, check_reveals, check_rotations, read_handed
 from gitmesh.repo.load.retired_keys import explain_retired_keys
 from gitmesh.repo.load.root_keys import check_reveal_keys, check_sops_rules
@@ -171,6 +173,13 @@ class _CommitLoader:
         modules = self._load_modules(contracts, seats)
         nodes = self._load_nodes()
         assignments, modules = self._load_assignments(modules, nodes)
+        previews = derive_previews(
+            assignments.values(), modules, self.broken, self.paths.handed, settings.get("domain")
+        )
+        assignments |= previews.assignments
+        modules |= previews.modules
+        self.broken |= previews.broken
+        self.refusals += previews.refusals
         self.refusals += _runtime_failure_refusals(modules, assignments)
         values = self._load_values(modules, contracts, assignments, nodes)
         checked = (each for each in assignments.values() if each.id not in self.broken)
@@ -217,6 +226,7 @@ class _CommitLoader:
             choose=settings.get("choose", {}),
             registries=registries_of(settings),
             backup=backup_of(settings),
+            previews=PreviewSettings(**settings.get("previews", {})),
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
             check_images=settings.get(CHECK_IMAGES, False),
@@ -443,10 +453,11 @@ class _CommitLoader:
             if id_ is not None and "@" in id_:
                 module, node = id_.split("@")
                 assignments.setdefault(id_, read_assignment(module, node, file, {}))
-        derived = derive_instances(assignments.values(), modules, self.broken)
+        services = [each for each in assignments.values() if not each.disposable]
+        derived = derive_instances(services, modules, self.broken)
         self.refusals += derived.refusals
         self.broken |= derived.broken
-        for each in assignments.values():
+        for each in services:
             source = each.source_module
             if source not in modules and self.broken.isdisjoint((each.id, f"modules/{source}")):
                 unknown.setdefault((Code.MODULE_UNKNOWN, source), []).append(each)
