@@ -23,6 +23,7 @@ from gitmesh.core.model.frozen_text import (
     parse_unreachable,
 )
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.rollouts import ROLLOUT_REASONS
 from gitmesh.report.status import APPLIED, FAILED, STARTING, STOPPED, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, describe_losses
@@ -112,6 +113,18 @@ def causes_of(status: MeshStatus) -> list[Cause]:
     return sorted(
         causes, key=lambda each: (order.index(each.condition.severity), _RANK[each.condition.reason])
     )
+
+
+def preview_of(cause: Cause, status: MeshStatus) -> str | None:
+    """Return the preview that a cause is confined to, or None if it may matter to other services."""
+    condition = cause.condition
+    if condition.reason is Reason.AWAITS_CERTIFICATE:  # the edge reports it, with the host name
+        words = re.findall(r"[\w.-]+", condition.message)
+        for id_ in status.services.keys() & status.previews:
+            if any(url.split("/")[2] in words for url in status.services[id_].urls):
+                return id_
+    id_ = assignment_of(condition.subject)
+    return id_ if id_ in status.previews else None
 
 
 def fold_causes(causes: Iterable[Cause]) -> list[Cause]:

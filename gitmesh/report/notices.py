@@ -14,7 +14,7 @@ from msgspec import Struct
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, NoticeTiming
-from gitmesh.report.causes import subject_node
+from gitmesh.report.causes import preview_of, subject_node
 from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import in_utc
@@ -46,7 +46,7 @@ def status_unavailable(why: str) -> OpenProblems:
 
 
 def problems_in(overview: Overview) -> OpenProblems:
-    """Return the failures and upcoming expiries. Revoked nodes are skipped as intentional."""
+    """Return the failures and upcoming expiries. Revoked nodes and previews need no operator."""
     status = overview.status
     found = {
         f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
@@ -54,6 +54,8 @@ def problems_in(overview: Overview) -> OpenProblems:
         for stage in each.reached_stages(status.now)
     }
     for cause in overview.causes:
+        if preview_of(cause, status):
+            continue
         if cause.condition.severity.needs_attention and cause.condition.reason is not Reason.NODE_REVOKED:
             key = _problem_key(cause.condition)
             found[key] = "; ".join(filter(None, (found.get(key), describe_cause(cause))))

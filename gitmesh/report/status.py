@@ -195,6 +195,8 @@ class MeshStatus(Struct, frozen=True):
     rollouts: Sequence[RolloutProgress] = ()
     lacks_backup_settings: bool = False
     """Whether the clone's mesh.yaml has no `backup` section."""
+    previews: Collection[str] = ()
+    """The disposable assignments."""
 
     @property
     def warnings(self) -> list[str]:

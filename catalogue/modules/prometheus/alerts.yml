@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has not pulled for 20 minutes'
       - alert: GitmeshFailed
-        expr: gitmesh_condition_since_timestamp_seconds{severity=~"failed|overdue"}
+        expr: gitmesh_condition_since_timestamp_seconds{severity=~"failed|overdue", subject!~".+-pr-[0-9]+@.+"}
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -382,6 +382,7 @@ def status_of(
         issued=head.deploy.issued,
         services=with_findings(service_facts(declared.values()), images),
         lacks_backup_settings=mesh.backup is None,
+        previews={id_ for id_, each in published.record.assignments.items() if each.disposable},
     )
 
 

@@ -17,10 +17,10 @@ from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.origin import using_ssh_options
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Condition, Reason, Severity
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.node.enrolment import START_PULL, is_ssh, ssh_destination
-from gitmesh.report.causes import Cause, subject_node
+from gitmesh.report.causes import Cause, preview_of, subject_node
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus
 
@@ -154,6 +154,8 @@ def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
     """Return the causes that concern main or the goal, including providers that have not pulled."""
     overview = Overview.of(_without_unused_tunnels(status, goal.names) if goal.names else status)
     causes = [each for each in overview.causes if each.condition.reason not in BACKUP_REASONS]
+    unnamed = {id_ for id_ in status.previews if id_ not in goal.names and module_of(id_) not in goal.names}
+    causes = [each for each in causes if preview_of(each, status) not in unnamed]
     if goal.names:
         own = overview.about(goal.names)
         ids = {id_ for node in own.status.nodes for id_ in node.assignments}
