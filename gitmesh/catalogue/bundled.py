@@ -21,7 +21,7 @@ _ARCHIVES = Path(__file__).with_name("releases")
 _DEFINITION = re.compile(r"modules/([^/]+)/module\.yaml|contracts/([^/]+)\.yaml")
 _STAMP = b"# Copied from gitmesh %b. `gitmesh catalogue update` needs this line to merge later versions.\n"
 _STAMP_LINE = re.compile(rb"^# Copied from gitmesh ([0-9][\w.]*)\. .*\n?", re.MULTILINE)
-_NEWER_LINE_KEYS = (b"versions", b"keep-capabilities")
+_NEWER_LINE_KEYS = (b"versions", b"keep-capabilities", b"reload: {only")
 """The container and job keys of 0.4.0. Bundled modules write each on one line, so that it can be removed."""
 _NEWER_KEY = re.compile(
     rb", backup-live: (true|\[.*?\])|^    (%b): .*\n" % b"|".join(_NEWER_LINE_KEYS), re.MULTILINE

@@ -1,6 +1,8 @@
 -- Make Gitea's clients match the mesh. Its API cannot set a client's ID or secret.
 -- Clients that were created in Gitea have UUIDs as IDs, and are left unchanged.
-BEGIN;
+-- This also runs while Gitea serves.
+.timeout 10000
+BEGIN IMMEDIATE;
 
 -- Applications identify users by ID, and tokens refer to grants by ID. Counting from the time in milliseconds
 -- keeps a restored or recreated database from giving a lost user's accounts to the next new user.
@@ -28,20 +30,20 @@ ON CONFLICT (client_id) DO UPDATE SET
 
 -- Each enabled user has a grant for each declared client. A grant skips the consent page and fixes the scope,
 -- so that an application cannot use an administrator's token to manage accounts.
-CREATE VIEW gitmesh_grant AS
+CREATE VIEW IF NOT EXISTS gitmesh_grant AS
 SELECT user.id AS user_id, client.id, 'openid profile email groups read:misc', strftime('%s')
 FROM user, oauth2_application AS client
 WHERE user.type = 0 AND user.is_active AND NOT user.prohibit_login AND client.client_id GLOB 'gitmesh-*';
 
 INSERT OR IGNORE INTO oauth2_grant (user_id, application_id, scope, created_unix) SELECT * FROM gitmesh_grant;
 
-CREATE TRIGGER gitmesh_user_added AFTER INSERT ON user BEGIN
+CREATE TRIGGER IF NOT EXISTS gitmesh_user_added AFTER INSERT ON user BEGIN
     INSERT OR IGNORE INTO oauth2_grant (user_id, application_id, scope, created_unix)
     SELECT * FROM gitmesh_grant WHERE user_id = new.id;
 END;
 
 -- Gitea renews the tokens of a disabled user for as long as the grant exists.
-CREATE TRIGGER gitmesh_user_changed AFTER UPDATE OF is_active, prohibit_login ON user BEGIN
+CREATE TRIGGER IF NOT EXISTS gitmesh_user_changed AFTER UPDATE OF is_active, prohibit_login ON user BEGIN
     DELETE FROM oauth2_grant WHERE user_id = new.id AND (new.prohibit_login OR NOT new.is_active);
     INSERT OR IGNORE INTO oauth2_grant (user_id, application_id, scope, created_unix)
     SELECT * FROM gitmesh_grant WHERE user_id = new.id;

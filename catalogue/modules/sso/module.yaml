@@ -46,7 +46,7 @@ containers:
         ini:
           server: {ROOT_URL: '${web:url}', LANDING_PAGE: login, DISABLE_SSH: 'true'}
           database: {DB_TYPE: sqlite3, SQLITE_TIMEOUT: '10000'}
-          # The container restarts whenever a client changes.
+          # Users stay signed in when the container restarts.
           session: {PROVIDER: db}
           security:
             INSTALL_LOCK: 'true'
@@ -79,6 +79,7 @@ containers:
           actions: {ENABLED: 'false'}
           cron.update_checker: {ENABLED: 'false'}
     mounts: {/data: data}
+    reload: {only: consumers, command: [sh, -c, 'sqlite3 -bail /data/sso.db < /opt/mesh/clients.sql']}
     health:
       command: [curl, -fsS, --unix-socket, /data/socket/http.sock, 'http://localhost/api/healthz']
       within: 10m

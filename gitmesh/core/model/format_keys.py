@@ -86,6 +86,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "stop.drain": V0_4,
         "limits": FIRST_RELEASE,
         "reload": FIRST_RELEASE,
+        "reload.only": V0_4,
         "rollback": FIRST_RELEASE,
         "network": FIRST_RELEASE,
         "pid": FIRST_RELEASE,

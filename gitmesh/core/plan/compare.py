@@ -123,6 +123,9 @@ def container_fingerprint(
     content = {f"{CONTENT_PART}{path}": _json_digest(codec.encode(each)) for path, each in spec.files.items()}
     taken = (each for each in spec.files.values() if not has_only_applied_secrets(each, secrets))
     inside = [hole for each in taken for hole in file_holes(each)]
+    if spec.plain.get("reload", {}).get("only") == "consumers":
+        own_files = {path: each for path, each in spec.files.items() if not in_consumer_folder(spec, path)}
+        frame |= container_fingerprint(replace(spec, files=own_files, plain={}), secrets, version).content
     return ContainerFingerprint(
         frame | _hole_version_digests(container_holes(bare), version),
         content | _hole_version_digests(inside, version),

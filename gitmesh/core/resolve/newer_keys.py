@@ -83,9 +83,10 @@ def _check_containers(gate: KeyGate, module: Module) -> Iterator[Refusal]:
             if value is not False:  # an older node may ignore an option that is switched off
                 use = f"`{container.name}` sets `{key}`"
                 yield from gate.check(KeyScope.CONTAINER, key, subject, use, container.place(key))
-        if "drain" in container.plain.get("stop", {}):
-            use, at = f"`{container.name}` sets `stop.drain`", container.place("stop", "drain")
-            yield from gate.check(KeyScope.CONTAINER, "stop.drain", subject, use, at)
+        for key, option in (("stop", "drain"), ("reload", "only")):
+            if option in container.plain.get(key, {}):
+                use, at = f"`{container.name}` sets `{key}.{option}`", container.place(key, option)
+                yield from gate.check(KeyScope.CONTAINER, f"{key}.{option}", subject, use, at)
     for name, job in module.jobs.items():
         subject = f"{module.name}.jobs.{name}"
         if job.schedule == RELEASE:
