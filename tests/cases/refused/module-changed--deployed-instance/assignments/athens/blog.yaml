@@ -1,0 +1,2 @@
+module: app
+values: {web.name: blog.example.org}
