@@ -41,6 +41,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "behind-proxy": V0_4,
         "check-images": V0_4,
         "isolation": V0_4,
+        "shared-secrets": V0_4,
         "previews": V0_4,
     },
     KeyScope.NODE: {
@@ -58,6 +59,8 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "values.sso.client-id": V0_4,
         "connects": V0_4,
         "outbound": V0_4,
+        "environment": V0_4,
+        "shared": V0_4,
         "module": V0_4,
         "disposable": V0_4,
     },

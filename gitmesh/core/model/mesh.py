@@ -533,6 +533,10 @@ class Assignment(Struct, frozen=True, dict=True):
         """Return `module@node`, cached (hence `dict=True`) because resolution reads it about fifty times."""
         return f"{self.module}@{self.node}"
 
+    def serves(self, environment: str) -> bool:
+        """Return whether services in `environment` may use this one (B24)."""
+        return self.environment == environment or self.shared or "mesh-vault" in self.holds
+
     def opts_into(self, requirement: str) -> bool:
         """Return whether the optional `requirement` is enabled by `uses`, `pins`, `place` or `auto-use`."""
         return requirement in (*self.uses, *self.pins, *self.place, *self.automatic)
@@ -625,6 +629,8 @@ class Mesh(Struct, frozen=True):
     values: Mapping[str, ValueLayers] = field(default_factory=dict)
     handed: Mapping[str, str] = field(default_factory=dict)
     """The SHA-256 of each handed secret's file, by name."""
+    shared_secrets: tuple[str, ...] = ()
+    """The handed secrets that several environments may read."""
     rotations: Mapping[str, int] = field(default_factory=dict)
     abandon: tuple[str, ...] = ()
     cut_off: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

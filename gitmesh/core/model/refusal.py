@@ -80,6 +80,8 @@ class Code(StrEnum):
     PIN_ON_HOST = "pin-on-host"
     NO_PROVIDER = "no-provider"
     AMBIGUOUS_PROVIDER = "ambiguous-provider"
+    ENVIRONMENT_CROSSED = "environment-crossed"
+    SECRET_CROSSED = "secret-crossed"  # noqa: S105 - not a secret
     PROVIDER_CHANGED = "provider-changed"
     NAME_HELD = "name-held"
     ROUTE_BAD = "route-bad"

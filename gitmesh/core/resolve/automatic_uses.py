@@ -24,18 +24,20 @@ def with_automatic_uses(
     offers = all_offers(mesh)
 
     @cache
-    def provided(module: str) -> list[str]:
+    def provided(module: str, environment: str) -> list[str]:
         return [
             name
             for name, each in mesh.modules[module].requires.items()
-            if _is_automatic(mesh, each) and has_provider(mesh, holders, offers, each)
+            if _is_automatic(mesh, each) and has_provider(mesh, holders, offers, each, environment)
         ]
 
     assignments = dict(mesh.assignments)
     for each in consumers:
         decided = (*each.uses, *each.pins, *each.without)
         names = (
-            one for one in provided(each.module) if one not in decided and (each.id, one) not in excluded
+            one
+            for one in provided(each.module, each.environment)
+            if one not in decided and (each.id, one) not in excluded
         )
         assignments[each.id] = replace(each, automatic=tuple(names))
     return replace(mesh, assignments=assignments)
@@ -47,12 +49,19 @@ def _is_automatic(mesh: Mesh, requirement: Requirement) -> bool:
 
 
 def has_provider(
-    mesh: Mesh, holders: Mapping[str, str], offers: Mapping[str, list[str]], requirement: Requirement
+    mesh: Mesh,
+    holders: Mapping[str, str],
+    offers: Mapping[str, list[str]],
+    requirement: Requirement,
+    environment: str,
 ) -> bool:
-    """Return whether one of `offers` accepts the requirement and holds the seat that it may name."""
+    """Return whether one of `offers` can satisfy the requirement in `environment`."""
     contract = mesh.contracts[requirement.contract]
-    able = candidates_among(mesh, offers.get(contract.name, []), requirement, contract).able
-    return holders.get(requirement.seat) in able if requirement.seat else bool(able)
+    found = candidates_among(mesh, offers.get(contract.name, []), requirement, contract, environment)
+    if requirement.seat is None:
+        return bool(found.able)
+    holder = holders.get(requirement.seat)
+    return holder in found.able or (holder in found.foreign and found.preferred is not None)
 
 
 def circular_uses(
@@ -97,4 +106,6 @@ def why_unused(
         return "not-listed"
     if not _is_automatic(mesh, requirement):
         return "not-automatic"
-    return "cycle" if has_provider(mesh, holders, offers, requirement) else "no-provider"
+    return (
+        "cycle" if has_provider(mesh, holders, offers, requirement, consumer.environment) else "no-provider"
+    )

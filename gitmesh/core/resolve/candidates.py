@@ -37,27 +37,43 @@ def all_offers(mesh: Mesh) -> dict[str, list[str]]:
     )
 
 
-def candidates_of(mesh: Mesh, requirement: Requirement) -> Candidates:
+def candidates_of(mesh: Mesh, requirement: Requirement, environment: str | None = None) -> Candidates:
     """Return the eligible and excluded providers of a module requirement whose contract exists."""
     contract = mesh.contracts[requirement.contract]
-    return candidates_among(mesh, all_offers(mesh).get(contract.name, []), requirement, contract)
+    return candidates_among(mesh, all_offers(mesh).get(contract.name, []), requirement, contract, environment)
 
 
 def candidates_among(
-    mesh: Mesh, offers: list[str], requirement: Requirement, contract: Contract
+    mesh: Mesh, offers: list[str], requirement: Requirement, contract: Contract, environment: str | None
 ) -> Candidates:
-    """Divide the providers in `offers` into those that accept the requirement's asks and the rest."""
-    eligible: list[str] = []
+    """Divide the providers in `offers` into those that accept the requirement's asks and the rest.
+
+    Providers must also serve `environment`, unless it is None.
+    """
+    suitable: list[Assignment] = []
     out: dict[str, str] = {}
     for provider in offers:
         accepts = mesh.modules[mesh.assignments[provider].module].provides[contract.name].accepts
         problem = _rejection_reason(accepts, requirement, contract)
         if problem is None:
-            eligible.append(provider)
+            suitable.append(mesh.assignments[provider])
         else:
             out[provider] = problem
+    if not suitable:
+        return Candidates((), out, _unsuitable_modules(mesh, requirement, contract))
+
+    own = tuple(each.id for each in suitable if environment in (None, each.environment))
+    others = frozenset(each.id for each in suitable).difference(own)
+    foreign = {
+        each.id: f"is in `{each.environment}` and is not shared"
+        for each in suitable
+        if environment and not each.serves(environment)
+    }
     return Candidates(
-        tuple(eligible), out, {} if eligible else _unsuitable_modules(mesh, requirement, contract)
+        tuple(each.id for each in suitable if each.id not in foreign),
+        out | foreign,
+        foreign=frozenset(foreign),
+        preferred=Candidates(own, out, foreign=others) if own and others else None,
     )
 
 
@@ -102,7 +118,7 @@ def may_need_refused_file(mesh: Mesh, choice: Refusal, holder: str | None) -> bo
     """Return whether a refused file may explain the missing provider, which is then not reported."""
     if holder is not None:
         return not loaded_cleanly(mesh, mesh.assignments[holder])
-    if choice.code not in (Code.NO_PROVIDER, Code.PIN_BAD):
+    if choice.code not in (Code.NO_PROVIDER, Code.PIN_BAD, Code.ENVIRONMENT_CROSSED):
         return False
     providers = ("modules/", "spreads/", "nodes/")
     may_provide = any("@" in each or each.startswith(providers) for each in mesh.broken)

@@ -19,6 +19,7 @@ from gitmesh.core.resolve.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
 from gitmesh.core.resolve.bucket_switches import check_bucket_switches
 from gitmesh.core.resolve.connections import check_connections
+from gitmesh.core.resolve.crossings import check_crossings
 from gitmesh.core.resolve.edge_certificates import check_edge_certificates
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
@@ -247,6 +248,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_newer_keys,
     check_backup_exclusions,
     check_connections,
+    check_crossings,
     check_grants,
     check_previews,
     check_switched_ports,

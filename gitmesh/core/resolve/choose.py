@@ -1,6 +1,7 @@
 """Choose a requirement's provider without guessing (B1–B4, G1).
 
 The order is: a seat, a pin, the same node, the node's labels, the only candidate, then the mesh-wide choice.
+Only a pin selects a shared provider over one in the consumer's own environment (B24).
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ FOR_MESH = "chosen for the mesh"
 """The rule for a provider named under `choose` in mesh.yaml."""
 FOR_LABEL = "chosen for the label "
 """The rule for a `CONTRACT.LABEL` entry under `choose`. The label follows."""
+MESH_WIDE_CONTRACTS = ("route", FORWARD_AUTH)
+"""The contracts that usually have one provider for all environments: it owns port 443, or the accounts."""
 ADD_SIGN_ON = Fix("add a sign-on provider for the route's `sign-in`", "gitmesh add sso")
 
 
@@ -33,6 +36,10 @@ class Candidates(Struct, frozen=True):
     out: Mapping[str, str]
     unfit: Mapping[str, str] = field(default_factory=dict)
     """If no provider is eligible, the modules that would be excluded on any node, with reasons."""
+    foreign: frozenset[str] = frozenset()
+    """The providers that only their environment excludes."""
+    preferred: Candidates | None = None
+    """The providers in the consumer's own environment, if it has any and the contract has others."""
     by_node: Mapping[str, list[str]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -85,10 +92,15 @@ def choose_provider(
         is_chosen = mesh.choose.get(requirement.contract) == by_seat.provider
         if is_chosen or by_seat.provider == recorded:
             return by_seat
+        # The environment has gained its own provider, and no pin can keep this consumer with the holder.
+        if recorded == holders[seat] and candidates.includes(recorded):
+            return Choice(recorded, RECORDED)
         return ImplicitProviderChange(consumer, requirement, recorded, by_seat, candidates.includes(recorded))
     if requirement.name in consumer.pins:
         return _choose_by_pin(mesh, consumer, requirement, candidates, recorded)
-    ruled = _choose_by_rule(mesh, consumer, requirement, candidates)
+    if recorded in candidates.foreign and mesh.contracts[requirement.contract].supports_fresh:
+        return _crossing_refusal(mesh, consumer, requirement, candidates, recorded, recorded=recorded)
+    ruled = _choose_by_rule(mesh, consumer, requirement, candidates.preferred or candidates)
     if isinstance(ruled, Refusal):
         return ruled
     if recorded is not None and (ruled is not None or candidates.includes(recorded)):
@@ -105,6 +117,9 @@ def choose_provider(
         return ruled
     if candidates.able:
         return _ambiguous_provider_refusal(mesh, holders, consumer, requirement, candidates.able)
+    if candidates.foreign:
+        nearest = min(candidates.foreign, key=lambda each: (node_of(each) != consumer.node, each))
+        return _crossing_refusal(mesh, consumer, requirement, candidates, nearest, recorded=recorded)
     return _no_provider_refusal(mesh, consumer, requirement, candidates)
 
 
@@ -130,6 +145,12 @@ def _choose_by_seat(
     holder = holders.get(seat)
     if holder is None:
         return seat_unheld_refusal(mesh, seat, [(consumer, requirement)])
+    own = candidates.preferred
+    if own and holder in own.foreign and seat not in GUARDED_SEATS:
+        ruled = _choose_by_rule(mesh, consumer, requirement, own)
+        return ruled or _ambiguous_provider_refusal(mesh, holders, consumer, requirement, own.able)
+    if holder in candidates.foreign:
+        return _crossing_refusal(mesh, consumer, requirement, candidates, holder, recorded=None)
     if candidates.includes(holder):
         return Choice(holder, f"seat {seat}")
     why = candidates.out.get(holder, f"does not provide `{requirement.contract}`")
@@ -175,6 +196,8 @@ def _choose_by_pin(
     pin = consumer.pins[requirement.name]
     if candidates.includes(pin):
         return Choice(pin, PINNED)
+    if pin in candidates.foreign:
+        return _crossing_refusal(mesh, consumer, requirement, candidates, pin, recorded=recorded)
     why = candidates.out.get(pin)
     near = closest_match(pin, candidates.able)
     likeliest = sorted(candidates.able, key=lambda each: (each != near, each != recorded))
@@ -215,6 +238,7 @@ def _choose_by_label(
 ) -> Choice | Refusal | None:
     node, contract = mesh.nodes[consumer.node], requirement.contract
     labels = {by: label for label in sorted(node.labels) if (by := mesh.choose.get(f"{contract}.{label}"))}
+    labels = {by: label for by, label in labels.items() if by not in candidates.foreign}
     if not labels:
         return None
     provider, label = next(iter(labels.items()))
@@ -293,7 +317,7 @@ def _ambiguous_provider_refusal(
         consumer.at,
         f"no pin for `{requirement.name}`",
         related=(RelatedPlace(requirement.at, "required here"),),
-        answers=(*pins, mesh_wide, *by_label),
+        answers=(*(() if requirement.seat else pins), mesh_wide, *by_label),
     )
 
 
@@ -331,6 +355,38 @@ def _no_provider_refusal(
         answers=answers,
         missing=tuple(f"assignments/*/{name}.yaml" for name in sorted(providing)),
     )
+
+
+def _crossing_refusal(
+    mesh: Mesh,
+    consumer: Assignment,
+    requirement: Requirement,
+    candidates: Candidates,
+    provider_id: str,
+    *,
+    recorded: str | None,
+) -> Refusal:
+    provider, environment = mesh.assignments[provider_id], consumer.environment
+    fixes = [share_fix(provider)]
+    if candidates.able and requirement.seat is None:
+        fixes[:0] = _pin_fixes(mesh, consumer, requirement, list(candidates.able), recorded)
+    elif requirement.contract not in MESH_WIDE_CONTRACTS and requirement.seat not in GUARDED_SEATS:
+        module = provider.source_module
+        command = f"gitmesh add {module} --instance {module}-{environment} --environment {environment}"
+        fixes.insert(0, Fix(f"give `{environment}` its own provider", command))
+    is_pinned = requirement.name in consumer.pins
+    return Refusal(
+        Code.ENVIRONMENT_CROSSED,
+        f"{consumer.id}.{requirement.name}",
+        f"this service is in `{environment}`, but {provider_id} {candidates.out[provider_id]}",
+        consumer.at.child("pins", requirement.name).of_value() if is_pinned else consumer.at,
+        related=(RelatedPlace(provider.at, "the provider"), RelatedPlace(requirement.at, "required here")),
+        answers=tuple(fixes),
+    )
+
+
+def share_fix(provider: Assignment) -> Fix:
+    return Fix(f"let every environment use {provider.id}", f"gitmesh assign {provider.id} --shared")
 
 
 def cost_of_leaving(mesh: Mesh, requirement: Requirement) -> Cost | None:

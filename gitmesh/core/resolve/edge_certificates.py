@@ -15,6 +15,7 @@ from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.mesh import Assignment, Mesh, Provisioner
 from gitmesh.core.model.refusal import Code, Fix, Refusal
+from gitmesh.core.resolve.choose import share_fix
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError, scalar_text
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -53,6 +54,8 @@ def _edge_problem(mesh: Mesh, provider: Assignment) -> tuple[str, Fix] | None:
         fix = Fix("remove it here, and add it to Caddy's node", unassign)
         return f"no reverse proxy on {provider.node} would serve the certificate", fix
     for edge, provisioner in edges:
+        if not provider.serves(edge.environment):
+            return f"{edge.id} is in another environment", share_fix(provider)
         if proxy_ranges(mesh, edge):
             fix = Fix("let that proxy obtain the certificate", unassign)
             return f"the proxy in front of {edge.id} terminates TLS", fix

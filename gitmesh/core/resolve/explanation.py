@@ -116,22 +116,26 @@ def _explain_requirement(
         by=by,
         rule=rule,
         recorded=entry.providers.get(requirement.name, entry.ports.get(requirement.name)),
-        others=_unchosen_providers(resolution, requirement, offers, by, rule),
+        others=_unchosen_providers(resolution, consumer, requirement, offers, by=by, rule=rule),
         parts=_explain_fields(resolution, binding) if binding and with_fields else (),
     )
 
 
 def _unchosen_providers(
     resolution: Resolution,
+    consumer: Assignment,
     requirement: Requirement,
     offers: Mapping[str, list[str]],
+    *,
     by: str | None,
     rule: str | None,
 ) -> dict[str, str]:
     if requirement.kind is not ProviderKind.MODULE or requirement.contract not in resolution.mesh.contracts:
         return {}
     contract = resolution.mesh.contracts[requirement.contract]
-    candidates = candidates_among(resolution.mesh, offers.get(contract.name, []), requirement, contract)
+    candidates = candidates_among(
+        resolution.mesh, offers.get(contract.name, []), requirement, contract, consumer.environment
+    )
     if rule is None:
         eligible = dict.fromkeys(candidates.able, "could provide it")
     else:
@@ -140,6 +144,8 @@ def _unchosen_providers(
             rule, f"does not hold the seat `{seat}`" if seat else f"is not the provider {rule}"
         )
         eligible = {each: why for each in candidates.able if each != by}
+        if candidates.preferred and by in candidates.preferred.able:
+            eligible |= dict.fromkeys(candidates.preferred.foreign, "is in another environment")
     return dict(sorted({**eligible, **candidates.out}.items()))
 
 

@@ -11,7 +11,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
-from gitmesh.core.model.mesh import Module, ProviderKind
+from gitmesh.core.model.mesh import PRODUCTION, Module, ProviderKind
 from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.model.schedule import RELEASE
@@ -34,6 +34,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.check_images:
         at = At("mesh.yaml", (CHECK_IMAGES,))
         yield from gate.check(KeyScope.MESH, CHECK_IMAGES, "mesh.yaml", f"the mesh uses `{CHECK_IMAGES}`", at)
+    if mesh.shared_secrets:
+        at = mesh.at.child("shared-secrets")
+        yield from gate.check(KeyScope.MESH, "shared-secrets", "mesh.yaml", "the mesh shares secrets", at)
     if mesh.rollout and mesh.rollout.labels[1:]:
         at = At("mesh.yaml", ("rollout", "then"))
         yield from gate.check(KeyScope.MESH, "rollout.then", "mesh.yaml", "the mesh uses `rollout.then`", at)
@@ -56,6 +59,10 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
         if assignment.instance_of:
             use, at = "the service is a named instance", assignment.at.child("module")
             yield from gate.check(KeyScope.ASSIGNMENT, "module", assignment.id, use, at)
+        if assignment.shared or assignment.environment != PRODUCTION:
+            key = "shared" if assignment.shared else "environment"
+            use, at = f"the assignment sets `{key}`", assignment.at.child(key)
+            yield from gate.check(KeyScope.ASSIGNMENT, key, assignment.id, use, at)
         for name in assignment.awaited:
             use, at = f"`{name}` waits for its data", assignment.at.child("from", name)
             yield from gate.check(KeyScope.ASSIGNMENT, "from", f"{assignment.id}.{name}", use, at)

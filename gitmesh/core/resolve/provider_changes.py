@@ -9,7 +9,7 @@ from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, RelatedPlace
 from gitmesh.core.model.wording import first_and_more
-from gitmesh.core.resolve.choose import ImplicitProviderChange, cost_of_leaving, seat_of
+from gitmesh.core.resolve.choose import ImplicitProviderChange, cost_of_leaving, seat_of, share_fix
 from gitmesh.core.resolve.seats import GUARDED_SEATS
 
 _MAX_LISTED_CONSUMERS = 30
@@ -31,6 +31,8 @@ def _provider_change_refusal(mesh: Mesh, moved: list[ImplicitProviderChange]) ->
     old, new = first.recorded, first.choice
     subject = f"{first.consumer.id}.{first.requirement.name}"
     also = [f"{each.consumer.id}.{each.requirement.name}" for each in moved[1:]]
+    kept = mesh.assignments[old]
+    is_reachable = kept.serves(first.consumer.environment)
     others = f" (also for {first_and_more(also)})" if also else ""
     return Refusal(
         Code.PROVIDER_CHANGED,
@@ -43,7 +45,7 @@ def _provider_change_refusal(mesh: Mesh, moved: list[ImplicitProviderChange]) ->
             RelatedPlace(first.requirement.at, "required here"),
         ),
         answers=(
-            _keep_provider_fix(first, also),
+            _keep_provider_fix(first, also) if is_reachable else share_fix(kept),
             _switch_provider_fix(first, also, cost_of_leaving(mesh, first.requirement)),
         ),
     )

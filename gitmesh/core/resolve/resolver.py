@@ -303,8 +303,8 @@ def _bind_providers(
     bindings: dict[tuple[str, str], Binding] = {}
     refusals: list[Refusal] = []
     offers = offers_of(mesh, (consumer for consumer, _ in demand.needed))
-    # All assignments of a module have the same candidates.
-    asked: dict[tuple[str, str], choosing.Candidates] = {}
+    # All assignments of a module in one environment have the same candidates.
+    asked: dict[tuple[str, str, str], choosing.Candidates] = {}
     unheld: dict[str, list[tuple[Assignment, Requirement]]] = {}
     undeclared: list[choosing.ImplicitProviderChange] = []
     for consumer, requirements in demand.needed:
@@ -320,9 +320,11 @@ def _bind_providers(
                 if seat != "mesh-vault":
                     unheld.setdefault(seat, []).append((consumer, requirement))
                 continue
-            key = (consumer.module, requirement.name)
+            key = (consumer.module, requirement.name, consumer.environment)
             if key not in asked:
-                asked[key] = candidates_among(mesh, offers.get(contract.name, []), requirement, contract)
+                asked[key] = candidates_among(
+                    mesh, offers.get(contract.name, []), requirement, contract, consumer.environment
+                )
             recorded = providers.get(requirement.name)
             if provider_was_unassigned(mesh, consumer, requirement, recorded):
                 continue

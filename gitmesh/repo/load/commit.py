@@ -240,6 +240,7 @@ class _CommitLoader:
             assignments=assignments,
             values=values,
             handed=handed,
+            shared_secrets=tuple(settings.get("shared-secrets", ())),
             rotations={key: each for key, each in rotations.items() if key not in OPTIONS},
             abandon=tuple(rotations.get("abandon", ())),
             cut_off={key: tuple(each) for key, each in rotations.get("cut-off", {}).items()},
