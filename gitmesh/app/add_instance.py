@@ -10,6 +10,7 @@ from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.model.ids import NAME, module_of
+from gitmesh.repo.load.instances import RESERVED_NAME
 
 
 def source_module(checkout: Checkout, name: str, requested: str | None) -> str:
@@ -39,6 +40,8 @@ def check_instance_name(checkout: Checkout, name: str) -> None:
         owner = f"an instance of `{existing[0].source_module}`"
     elif name in checkout.mesh.nodes:
         owner = "a node"
+    elif name == RESERVED_NAME:
+        owner = "the mesh's own data"
     else:
         return
     raise UsageError(f"`{name}` is already the name of {owner}\nchoose another name for the instance")

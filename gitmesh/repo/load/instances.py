@@ -9,6 +9,9 @@ from msgspec import Struct, field
 from gitmesh.core.model.mesh import Assignment, Module
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell
 
+RESERVED_NAME = "mesh"
+"""The mesh's own secrets and backups have IDs of the form `mesh@NODE`."""
+
 
 class DerivedModules(Struct, frozen=True):
     """The instances' modules by name, and the `Mesh.broken` IDs of the instances that have none."""
@@ -37,7 +40,11 @@ def derive_instances(
 
     for name, first in instances.items():
         source = first.source_module
-        if name in modules:
+        if name == RESERVED_NAME:
+            message, fix = f"the name `{name}` is reserved", Fix("give the file another name")
+            derived.refusals.append(Refusal(Code.SCHEMA, first.id, message, first.at, answers=(fix,)))
+            derived.broken.add(f"modules/{name}")
+        elif name in modules:
             derived.refusals.append(_name_taken_refusal(first, modules[name]))
             derived.broken.update(each.id for each in by_name[name] if each.instance_of)
         elif other := next((each for each in by_name[name] if each.instance_of != source), None):
