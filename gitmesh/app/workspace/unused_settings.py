@@ -50,7 +50,8 @@ def _unknown_names(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[_Finding]:
                 at = At(file, ("except", index), value=True)
                 yield at, f"there is no node `{name}` to exclude", suggest(name, mesh.nodes, "node")
     hosts = {host for module in mesh.modules.values() for host in registry_hosts(module)}
-    for host in sorted(mesh.registries.keys() - hosts):
+    configured = {host for host, each in mesh.registries.items() if not each.assignment}
+    for host in sorted(configured - hosts):
         message = f"no module has an image from the registry `{host}`"
         yield mesh.at.child("registries", host), message, suggest(host, sorted(hosts), "registry")
 

@@ -71,6 +71,11 @@ HOST_CONTRACTS: Mapping[str, Contract] = {
 MESH_CONTRACTS: Mapping[str, Contract] = {
     "identity": Contract("identity", {"as": Field(_TEXT), "dns": Field(_TEXT), "module": Field(_TEXT)}),
     "facts": Contract("facts", {"name": Field(_TEXT), "domain": Field(_TEXT), "timezone": Field(_TEXT)}),
+    "registry": Contract(
+        "registry",
+        dict.fromkeys(("deployed", "backed-up"), Field({"type": "array", "items": _TEXT}))
+        | dict.fromkeys(("daily", "weekly", "monthly"), Field({"type": "integer", "minimum": 0})),
+    ),
 }
 
 SECRET_CONTRACT = Contract(

@@ -11,6 +11,7 @@ from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec, RemovedSt
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh_registry import registry_requirement
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.resolve import backups
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
@@ -61,6 +62,8 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
     is_server = any(map(backups.is_dumped, mesh.modules[module_of(id_)].provides.values()))
     schedules = mesh.backup.schedules if mesh.backup else {}
     schedule = schedules.get(id_) or schedules.get(module_of(id_))
+    if not schedule and registry_requirement(mesh.modules[module_of(id_)]):
+        schedule = "hourly"  # a recovery needs the latest release, even if the data is from last night
     requirements = used_requirements(mesh, mesh.assignments[id_])
     marked = {each.name: each.backup_live for each in requirements if each.backup_live}
     return BackupSet(

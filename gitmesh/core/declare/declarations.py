@@ -20,6 +20,7 @@ from gitmesh.core.declare.backup_spec import build_backup_specs
 from gitmesh.core.declare.container_spec import ContainerSpecBuilder
 from gitmesh.core.declare.destinations import consumer_destinations, provider_destinations
 from gitmesh.core.declare.network import published_network
+from gitmesh.core.declare.registry_spec import build_registry_specs
 from gitmesh.core.declare.relay_spec import build_relays, with_relay_port
 from gitmesh.core.declare.route_spec import (
     PortGuards,
@@ -83,7 +84,6 @@ from gitmesh.core.resolve.bindings import (
 from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.fields import FieldReader, as_text
 from gitmesh.core.resolve.issuers import issuer_hosts
-from gitmesh.core.resolve.registries import registries_of
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
@@ -131,7 +131,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
             root=node.root,
             assignments=assignments,
             wireguard=WireGuardSpec(port_of(node.endpoint)) if node.wireguard else None,
-            registries=registries_of(mesh, name, assignments),
+            registries=build_registry_specs(resolution, name, assignments),
             purging=_orphans_to_purge(resolution, name),
             gitmesh=mesh.gitmesh,
             remotes=build_remotes_spec(resolution, name) if can_read(resolution.formats, V0_3) else None,

@@ -27,6 +27,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.connections import extra_destinations
+from gitmesh.core.resolve.registries import registry_hosts
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.routes import route_options
 
@@ -183,6 +184,9 @@ def digest_inputs(resolution: Resolution) -> Inputs:
             links[node_of(id_)].add(to.node)
             if f"{to.module}@{to.node}" in by_routes:
                 links[to.node].add(node_of(id_))
+    for name, server in _registry_clients(resolution):  # they share a secret, whose recipients are one list
+        links[name].add(server)
+        links[server].add(name)
     return Inputs(
         _digest_repr(_shared_inputs(resolution)),
         {
@@ -190,6 +194,17 @@ def digest_inputs(resolution: Resolution) -> Inputs:
             for name in own
         },
     )
+
+
+def _registry_clients(resolution: Resolution) -> Iterator[tuple[str, str]]:
+    """Yield each node that logs in to a registry in the mesh, with the registry's node."""
+    mesh = resolution.mesh
+    for host, registry in mesh.registries.items():
+        if registry.assignment:
+            modules = {name for name, each in mesh.modules.items() if host in registry_hosts(each)}
+            for each in mesh.assignments.values():
+                if each.module in modules or "mesh-vault" in each.holds:
+                    yield each.node, node_of(registry.assignment)
 
 
 def _digest_repr(value: object) -> bytes:

@@ -460,6 +460,10 @@ class RegistrySpec(Struct, frozen=True):
 
     mirror: str | None = None
     credential: FillableText | None = None
+    assignment: str | None = None
+    """The assignment that runs the registry, if it is in the mesh."""
+    addresses: tuple[str, ...] = ()
+    """The private `ADDRESS:PORT`s of that assignment, which serve plain HTTP."""
 
 
 class Declaration(Struct, frozen=True):

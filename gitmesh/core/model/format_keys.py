@@ -64,7 +64,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "module": V0_4,
         "disposable": V0_4,
     },
-    KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2},
+    KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2, "mesh": V0_4},
     KeyScope.ROUTE: {
         "aliases": V0_3,
         "redirects": V0_3,
@@ -109,6 +109,7 @@ NEW_USES: Mapping[tuple[KeyScope, str], str] = {
     (KeyScope.ASSIGNMENT, "from"): "if the service waits for the data",
     (KeyScope.ASSIGNMENT, "fresh"): "for a secret",
     (KeyScope.REQUIREMENT, "owner"): "if a directory omits it",
+    (KeyScope.REQUIREMENT, "mesh"): "if it is `registry`",
     (KeyScope.JOB, "at"): "if it is `release`",
     (KeyScope.ADAPTER, "at"): "if it gives `edge` a directory",
 }

@@ -576,6 +576,12 @@ class Registry(Struct, frozen=True):
 
     mirror: str | None = None
     credential: str | None = None
+    assignment: str | None = None
+    """The assignment that runs the registry, if it is in the mesh."""
+
+    @property
+    def has_login(self) -> bool:
+        return bool(self.credential or self.assignment)
 
 
 class RolloutPolicy(Struct, frozen=True):

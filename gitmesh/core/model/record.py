@@ -140,6 +140,8 @@ class AssignmentRecord(Struct, frozen=True):
     """The edge's former nodes that forward to it. Empty keeps their port, whose removal would restart it."""
     former_ports: Mapping[str, Mapping[str, int]] | None = None
     """By the node that the assignment last left, the ports that it had there."""
+    kept_images: tuple[str, ...] = ()
+    """The images that a registry in the mesh must keep, newest first (`core.resolve.kept_images`)."""
     disposable: bool = False
     """Whether it is a preview. Its orphans carry the same mark."""
 

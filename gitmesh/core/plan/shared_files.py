@@ -253,7 +253,8 @@ def _mesh_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         own = (new if key in new.choose else old).dropped_in.get(At("mesh.yaml", ("choose", key)))
         yield _build_change(own.file if own else f"mesh.yaml choose.{key}", asked)
     for host in differing_keys(old.registries, new.registries):
-        yield _build_change(f"mesh.yaml registries.{host}", _assignments_using_registry(old, new, host))
+        if not (new.registries.get(host) or old.registries[host]).assignment:
+            yield _build_change(f"mesh.yaml registries.{host}", _assignments_using_registry(old, new, host))
     for seat in differing_keys(old.seats, new.seats):
         yield _build_change(
             f"mesh.yaml seats.{seat}", _assignments_requiring(old, new, _seat_predicate(seat), "names it in")

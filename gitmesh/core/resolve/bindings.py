@@ -104,6 +104,8 @@ def bind_local(
             name = identity_of(assignment, None)
             fields: dict[str, Json] = {"as": name, "dns": dns_label(name), "module": assignment.module}
             return _local_binding(assignment, requirement, "mesh", "the mesh", fields)
+        case ProviderKind.MESH, "registry":  # its fields follow from the next record (`kept_images`)
+            return _local_binding(assignment, requirement, "mesh", "the mesh", {})
         case ProviderKind.MESH, _:
             facts: dict[str, Json] = {"name": mesh.name, "timezone": mesh.timezone}
             facts |= {} if mesh.domain is None else {"domain": mesh.domain}

@@ -34,6 +34,7 @@ from gitmesh.core.resolve.oidc_clients import check_own_clients
 from gitmesh.core.resolve.orphan_checks import check_older_copies, check_orphans
 from gitmesh.core.resolve.previews import check_previews
 from gitmesh.core.resolve.provider_changes import check_unassigned
+from gitmesh.core.resolve.registries import check_own_registries
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.routes import check_proxy, check_routes
@@ -246,6 +247,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_identities,
     # Limits of the nodes' release, and permissions.
     check_newer_keys,
+    check_own_registries,
     check_backup_exclusions,
     check_connections,
     check_crossings,

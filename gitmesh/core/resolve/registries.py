@@ -1,17 +1,22 @@
-"""Determine each node's image registries, with their mirrors and credentials.
+"""Resolve the credentials of image registries, and check the registries that run in the mesh.
 
-No module requires a registry credential, so it belongs to the reserved module `mesh`: `mesh@athens.hub` is
+No module requires a supplied credential, so it belongs to the reserved module `mesh`: `mesh@athens.hub` is
 the handed secret `hub` on athens. It is thus approved and delivered like any other secret, reaches each node
 once, and keeps its ID when the vault moves.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
-from gitmesh.core.model.declaration import MESH_MODULE, RegistrySpec, SecretHole, TextWithHoles, registry_of
+from gitmesh.core.model.declaration import MESH_MODULE, registry_of
+from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, Schema
+from gitmesh.core.model.mesh_registry import REQUIRED_CONTRACTS, registry_requirement
+from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.bindings import ResolvedSecret
+from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 _CREDENTIAL: Schema = {"type": "string", "pattern": "[^:]+:.+"}
 """The schema of a registry login, `USER:PASSWORD`."""
@@ -25,34 +30,44 @@ def registry_credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[
             if (name := registry.credential) is not None and host in registry_hosts(
                 mesh.modules[each.module]
             ):
-                found[_credential_id(each.node, name)] = _credential_secret(each.node, name)
+                found[registry_credential_id(each.node, name)] = _credential_secret(each.node, name)
     return dict(sorted(found.items()))
 
 
-def registries_of(mesh: Mesh, node: str, assignments: Iterable[str]) -> dict[str, RegistrySpec]:
-    """Return the mirror and credential of each configured registry that the node uses, by host."""
-    modules = {mesh.assignments[each].module for each in assignments}
-    pulled = {host for each in modules for host in registry_hosts(mesh.modules[each])}
-    found = {}
-    for host, registry in sorted(mesh.registries.items()):
-        if host in pulled and (registry.mirror is not None or registry.credential is not None):
-            name = registry.credential
-            hole = None if name is None else TextWithHoles((SecretHole(_credential_id(node, name)),))
-            found[host] = RegistrySpec(registry.mirror, hole)
-    return found
+def check_own_registries(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse a registry in the mesh that nodes could not use, or that a recovery could not start."""
+    for host, registry in draft.mesh.registries.items():
+        if registry.assignment is None or registry.assignment not in draft.entries:
+            continue
+        id_ = registry.assignment
+        module = draft.mesh.modules[module_of(id_)]
+        at = (registry_requirement(module) or module).at
+        yield from draft.key_gate.check(KeyScope.REQUIREMENT, "mesh", id_, "the module is a registry", at)
+        for name, contract in REQUIRED_CONTRACTS.items():
+            found = module.requires.get(name)
+            if found is None or found.contract != contract or found.optional:
+                fix = Fix(f"add `{name}` under `requires`, as in the bundled module `registry`")
+                yield Refusal(
+                    Code.SCHEMA, id_, f"a registry needs a {contract} named `{name}`", at, answers=(fix,)
+                )
+        if host in registry_hosts(module):
+            message = "the registry stores one of its own images, so it could not start on a new machine"
+            yield Refusal(
+                Code.CYCLE, id_, message, at, answers=(Fix("take that image from another registry"),)
+            )
 
 
 def registry_hosts(module: Module) -> set[str]:
     return {registry_of(each.image) for each in module.runs if each.image}
 
 
-def _credential_id(node: str, name: str) -> str:
+def registry_credential_id(node: str, name: str) -> str:
     return f"{MESH_MODULE}@{node}.{name}"
 
 
 def _credential_secret(node: str, name: str) -> ResolvedSecret:
     return ResolvedSecret(
-        id=_credential_id(node, name),
+        id=registry_credential_id(node, name),
         kind="handed",
         assignment=f"{MESH_MODULE}@{node}",
         contract="secret",

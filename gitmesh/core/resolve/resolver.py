@@ -65,6 +65,7 @@ from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.fixed_secrets import generation_settings
 from gitmesh.core.resolve.former_edges import with_former_edges
+from gitmesh.core.resolve.kept_images import bind_kept_images, with_kept_images
 from gitmesh.core.resolve.mass_removal import used_allowances
 from gitmesh.core.resolve.node_renames import check_renamed_nodes, renamed_nodes
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports, with_former_ports
@@ -154,6 +155,8 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     versioned = with_former_ports(on_todays_nodes, versioned, names if moved else {})
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)
     versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
+    versioned = with_kept_images(mesh, renamed_record, versioned)
+    bindings |= bind_kept_images(mesh, versioned, local)
 
     draft = ResolutionDraft(
         mesh=mesh,

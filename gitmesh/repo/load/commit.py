@@ -20,6 +20,7 @@ from gitmesh.core.definition.unused import check_unread, consumed_fields
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Module, Node, ValueLayers
+from gitmesh.core.model.mesh_registry import own_registries
 from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import (
     At,
@@ -224,7 +225,7 @@ class _CommitLoader:
             forge=forge_of(settings),
             seats=seats,
             choose=settings.get("choose", {}),
-            registries=registries_of(settings),
+            registries=registries_of(settings) | own_registries(modules, assignments),
             backup=backup_of(settings),
             previews=PreviewSettings(**settings.get("previews", {})),
             behind_proxy=proxy_ranges_of(settings),
