@@ -62,7 +62,10 @@ def _query(
     registries = {host: Registry(each.mirror) for host, each in checkout.mesh.registries.items()}
     for host, spec in bundle.declaration.registries.items():
         name = checkout.mesh.registries.get(host, Registry()).credential
-        registries[host] = RegistryWithLogin(spec.mirror, name, login=partial(_own_login, bundle, host))
+        login = partial(_own_login, bundle, host)
+        registries[host] = RegistryWithLogin(
+            spec.mirror, name, spec.assignment, login=login, addresses=spec.addresses
+        )
     return tuple(dict.fromkeys(find_newer_images(lines, registries, earlier)))
 
 

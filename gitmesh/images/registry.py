@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import date
 from hashlib import sha256
 from typing import Protocol
@@ -47,9 +48,11 @@ class RateLimitError(RegistryError):
 
 
 class RegistryWithLogin(Registry, frozen=True, kw_only=True):
-    """A mesh.yaml registry whose `login` returns `USER:PASSWORD` if the operator has access to it."""
+    """A registry whose `login` returns `USER:PASSWORD` if the operator has access to it."""
 
     login: Callable[[], Secret | None]
+    addresses: tuple[str, ...] = ()
+    """On a node, the private addresses to try before the public name."""
 
 
 class CommandRunner(Protocol):
@@ -192,6 +195,13 @@ def _query_registry(
     """Return skopeo's output for `image`, using any mirror and, if denied, the mesh's credential."""
     own, _, rest = image.partition("/")
     spec = registries.get(own, Registry())
+    if isinstance(spec, RegistryWithLogin) and spec.addresses and (login := spec.login()):
+        plain_http = (*arguments, "--tls-verify=false")
+        for address in spec.addresses:
+            with suppress(RegistryError):
+                done = _run_skopeo_with_login(f"{address}/{rest}", registries, plain_http, timeout, login)
+                if done.returncode == 0:
+                    return done.stdout
     name = f"{spec.mirror or own}/{rest}"
     host, done, login = registry_of(name), _run_skopeo(name, registries, arguments, timeout), None
     is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
@@ -206,7 +216,11 @@ def _query_registry(
         raise RateLimitError(f"the rate limit of {host} is exceeded")
     if _DENIED.search(errors):
         why = f"{name} is private or does not exist"
-        if login is not None:
+        if spec.assignment:
+            why = (
+                f"{host} needs a login; `gitmesh reveal {spec.assignment}.read` shows the password of `read`"
+            )
+        elif login is not None:
             why += f"; the mesh's credential `{spec.credential}` was also rejected"
         elif spec.credential is not None:
             # A clone alone must not give access to the mesh's secrets.
@@ -222,7 +236,10 @@ def _query_registry(
         raise RegistryError(f"{name} does not exist")
     # skopeo prints a chain of errors with the root cause last.
     cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
-    raise RegistryError(f"cannot query {host} ({cause}); check the network or set a mirror in mesh.yaml")
+    fix = "check the network or set a mirror in mesh.yaml"
+    if "x509: certificate signed by unknown authority" in errors:
+        fix = f"to trust a private authority, save its certificate as /etc/containers/certs.d/{host}/ca.crt"
+    raise RegistryError(f"cannot query {host} ({cause}); {fix}")
 
 
 def _run_skopeo_with_login(

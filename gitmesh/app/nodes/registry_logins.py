@@ -13,6 +13,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.mesh_registry import NODE_LOGIN
 from gitmesh.images.registry import RegistryWithLogin, RemoteRegistries, why_unavailable
 from gitmesh.repo.git.run import RepoError
 from gitmesh.trust.secret import Secret
@@ -35,9 +36,9 @@ def with_logins(checkout: Checkout) -> Mesh:
             return known[host]
 
     private = {
-        host: RegistryWithLogin(each.mirror, each.credential, login=partial(login, host))
+        host: RegistryWithLogin(each.mirror, each.credential, each.assignment, login=partial(login, host))
         for host, each in checkout.mesh.registries.items()
-        if each.credential is not None
+        if each.has_login
     }
     registries = {**checkout.mesh.registries, **private}
     if why_unavailable(registries):
@@ -67,5 +68,8 @@ def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:
                 if isinstance(hole, SecretHole):
                     vault = published.head.trusted.root.roles.vault.node
                     warn(f"requesting the registry login for {host} from the vault on {vault}")
-                    return read_secret(route_to(vault, checkout.folder), hole.secret)
+                    secret = read_secret(route_to(vault, checkout.folder), hole.secret)
+                    if secret is not None and deployed.assignment:
+                        return Secret(f"{NODE_LOGIN}:".encode() + secret.reveal())
+                    return secret
     return None

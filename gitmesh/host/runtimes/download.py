@@ -25,7 +25,7 @@ INHERITED_ENV_SUFFIXES = ("_proxy", "_PROXY", "SSL_CERT_DIR", "SSL_CERT_FILE", "
 """Environment variables that an operator may have set on the pull's service for podman."""
 
 
-def download(root: RootDir, image: str, login: bytes, deadline: float) -> None:
+def download(root: RootDir, image: str, login: bytes, deadline: float, *, plain_http: bool = False) -> None:
     """Pull `image` in the background and wait until the monotonic `deadline`.
 
     Raises `ContainerError` if the download failed or is still running.
@@ -35,7 +35,7 @@ def download(root: RootDir, image: str, login: bytes, deadline: float) -> None:
     if unit_state(unit) == "failed":
         _record_failure(root, unit, file_prefix)
     if unit_state(unit) != "activating":
-        _start_download(root, unit, file_prefix, image, login)
+        _start_download(root, unit, file_prefix, image, login, plain_http=plain_http)
         while unit_state(unit) == "activating" and time.monotonic() < deadline:
             time.sleep(0.25)
     state = unit_state(unit)
@@ -53,7 +53,9 @@ def download(root: RootDir, image: str, login: bytes, deadline: float) -> None:
         raise ContainerError(f"{image.partition('@')[0]} is being fetched by {unit}", Reason.AWAITS_IMAGE)
 
 
-def _start_download(root: RootDir, unit: str, file_prefix: str, image: str, login: bytes) -> None:
+def _start_download(
+    root: RootDir, unit: str, file_prefix: str, image: str, login: bytes, *, plain_http: bool
+) -> None:
     root.write(f"{file_prefix}.json", login, 0o600)
     root.write(f"{file_prefix}.said", b"", 0o600)
     properties = {
@@ -68,7 +70,9 @@ def _start_download(root: RootDir, unit: str, file_prefix: str, image: str, logi
         *("systemd-run", "--quiet", "--no-block", f"--unit={unit}"),
         *(f"--property={key}={value}" for key, value in properties.items()),
         *inherited_environment(),
-        *(PODMAN, "pull", "--quiet", f"--authfile=/{file_prefix}.json", image),
+        *(PODMAN, "pull", "--quiet", f"--authfile=/{file_prefix}.json"),
+        *(["--tls-verify=false"] if plain_http else []),
+        image,
     )
     if result.returncode:
         root.remove(f"{file_prefix}.json")

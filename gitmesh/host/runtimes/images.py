@@ -15,10 +15,13 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model import codec
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE, Declaration, RegistrySpec, qualify_image, registry_of
+from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Filler, UnfilledHoleError, Values, reveal_text
 from gitmesh.host.node.programs import ContainerError, podman, run
+from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.download import download
 
 _PULLED_IMAGES_FILE = "var/lib/gitmesh/images.json"
@@ -59,18 +62,42 @@ def fetch_image(
         return
     host = registry_of(image)
     registry = declaration.registries.get(host, RegistrySpec())
-    source_host = registry.mirror or host
-    names = [_without_tag(source_host + name.removeprefix(host))]
-    if source_host != host:
-        # Containers use the module's name for the image, not the mirror's. Use a tag of our own, because
-        # another digest could take over the registry's tag.
-        repository, _, digest = _without_tag(name).partition("@sha256:")
-        names.append(f"{repository}:gitmesh-{digest[:16]}")
+    repository, _, digest = _without_tag(name).partition("@sha256:")
+    # A private address needs no DNS, certificate or edge, and the digest authenticates the image. The public
+    # name remains for nodes that may not connect to that port.
+    hosts = (*registry.addresses, registry.mirror or host)
+    sources = {each: _without_tag(each + name.removeprefix(host)) for each in hosts}
+    # Containers use the module's name for the image, not the mirror's. Use a tag of our own, because
+    # another digest could take over the registry's tag.
+    aliases = [] if hosts == (host,) else [f"{repository}:gitmesh-{digest[:16]}"]
     # Record the image first, so that it is cleaned up even if the pull is killed.
-    _save_pulled_images(root, {**_load_pulled_images(root), name: PulledImage(tuple(names), now)})
-    download(root, names[0], _registry_auth_file(declaration, values, source_host, registry), deadline)
-    for alias in names[1:]:
-        podman("tag", names[0], alias)
+    pulled = PulledImage((*sources.values(), *aliases), now)
+    _save_pulled_images(root, {**_load_pulled_images(root), name: pulled})
+
+    failures = []
+    for source_host, source in sources.items():
+        login = _registry_auth_file(declaration, values, source_host, registry)
+        try:
+            download(root, source, login, deadline, plain_http=source_host in registry.addresses)
+        except ContainerError as error:
+            if error.reason is not Reason.IMAGE_UNAVAILABLE:
+                raise
+            failures.append(str(error))
+        else:
+            for alias in aliases:
+                podman("tag", source, alias)
+            return
+    if registry.assignment and _is_starting_here(root, declaration, registry.assignment):
+        raise ContainerError(f"waiting for {registry.assignment} ({failures[0]})", Reason.AWAITS_IMAGE)
+    raise ContainerError("; ".join(failures), Reason.IMAGE_UNAVAILABLE)
+
+
+def _is_starting_here(root: RootDir, declaration: Declaration, id_: str) -> bool:
+    """Return whether the assignment should run on this node but does not work yet, as during a recovery."""
+    if id_ not in declaration.assignments or declaration.assignments[id_].stopped:
+        return False
+    history = StateStore(root).run_histories().get(id_)
+    return history is None or history.stands.state is not AssignmentHealth.WORKS
 
 
 def image_environment(image: str) -> dict[str, str]:
