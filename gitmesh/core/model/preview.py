@@ -18,12 +18,20 @@ class Disposable(Struct, frozen=True, order=True):
     of: str
 
 
+class PreviewCi(Struct, frozen=True):
+    """The forge `account` that pushes previews to main, and the `services` that CI may request them for."""
+
+    account: str
+    services: tuple[str, ...]
+
+
 class PreviewSettings(Struct, frozen=True):
     """The `limit` of open previews, each container's `memory`, and the `lifetime` after an update."""
 
     limit: int = 5
     memory: str = "512m"
     lifetime: str = "7d"
+    ci: PreviewCi | None = None
 
 
 def preview_purge_id(assignment: str) -> str:

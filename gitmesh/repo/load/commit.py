@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
+from msgspec import convert
+
 from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
@@ -227,7 +229,7 @@ class _CommitLoader:
             choose=settings.get("choose", {}),
             registries=registries_of(settings) | own_registries(modules, assignments),
             backup=backup_of(settings),
-            previews=PreviewSettings(**settings.get("previews", {})),
+            previews=convert(settings.get("previews", {}), PreviewSettings),
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
             check_images=settings.get(CHECK_IMAGES, False),
