@@ -130,7 +130,7 @@ def _give_up(
 def _lagging_providers(
     transfer: Transfer, offered: Mapping[str, int], peers: Mapping[str, TransferProgress]
 ) -> set[str]:
-    """Return the nodes that have not confirmed what the leader of a restore has `offered` them."""
+    """Return the nodes that have not confirmed what the reader of a restore has `offered` them."""
     lagging = set()
     for part in transfer.parts:
         stored = peers.get(part.target.node, TransferProgress()).relayed or {}
@@ -157,5 +157,6 @@ def _prerequisite(transfer: Transfer, node: str, phase: Phase) -> tuple[set[str]
     if node == transfer.leader:
         needs |= {Phase.COMMITTED: (voters(transfer), Phase.STAGED), Phase.DONE: (targets, Phase.PROMOTED)}
     if node == transfer.leader and transfer.has_source(Storage.POINT):
-        needs[Phase.READY] = (targets, Phase.READY)  # download no directory if a provider refuses its part
+        # Download no directory if a provider refuses its part.
+        needs[Phase.READY] = (sources | targets, Phase.READY)
     return needs.get(phase, (set(), phase))

@@ -50,6 +50,8 @@ class Part(Struct, frozen=True):
     name: str
     source: Endpoint
     target: Endpoint
+    saved_as: str = ""
+    """The name of a database or bucket in another application's restore point (format 0.4.0)."""
 
 
 class Participant(Struct, frozen=True):
@@ -72,6 +74,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
     - `cancelled`: a later commit withdrew the request. It still completes if it was already committed.
     - `undoes`: the cancelled transfer that this one reverses, if that one turns out to have completed.
     - `group`: the other transfers between the same two nodes that cut over with this one (format 0.4.0).
+    - `copy_of`: the other assignment whose restore point is the source (format 0.4.0).
     """
 
     id: str
@@ -84,11 +87,17 @@ class Transfer(Struct, frozen=True, kw_only=True):
     cancelled: bool = False
     undoes: str = ""
     group: tuple[str, ...] = ()
+    copy_of: str = ""
 
     @property
     def leader(self) -> str:
         """Return the node that decides the outcome, which is where the application will run."""
         return node_of(self.assignment)
+
+    @property
+    def reader(self) -> str:
+        """Return the node that reads a restore's point. No other participant needs the backup password."""
+        return node_of(self.copy_of or self.assignment)
 
     @property
     def data_nodes(self) -> set[str]:
@@ -145,7 +154,7 @@ class TransferProgress(Struct, frozen=True, kw_only=True):
     offer: Offer | None = None
     kept: Mapping[str, str] = field(default_factory=dict)
     relayed: Mapping[str, int] | None = None
-    """By part, the batches that a restore's leader has offered or a provider has stored (format 0.4.0)."""
+    """By part, the batches that a restore's reader has offered or a target has stored (format 0.4.0)."""
     replaced: Mapping[str, int] | None = None
     """By bucket that a restore changes only in part, the live bytes that it replaces (format 0.4.0)."""
 

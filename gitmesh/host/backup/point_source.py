@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gitmesh import fsops
-from gitmesh.core.model.backup import Manifest
+from gitmesh.core.model.backup import BackupSet, Manifest
 from gitmesh.core.model.transfer import Storage
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, ResourceGoneError, SignInError
 from gitmesh.host.backup.batches import Extent, RestoreBatch, divide, list_entries, measure
@@ -40,12 +40,12 @@ if TYPE_CHECKING:
     from gitmesh.host.backup.bucket_difference import BucketDifference
 
 _UNPACKED = ".gitmesh.staging-point"
-BUCKET_BATCH_BYTES = 1 << 30
-"""How much of a bucket waits on this node for its provider. Each batch costs both nodes a report."""
+BATCH_BYTES = 1 << 30
+"""How much of a bucket or directory waits here for another node. Each batch costs both nodes a report."""
 
 
 class PointSource(Struct, frozen=True):
-    """A part of a restore point, on the application's node. restic authenticates every byte that it reads."""
+    """A part of a restore point, on its application's node. restic authenticates every byte that it reads."""
 
     context: PartContext
     bundle: OpenedBundle
@@ -77,7 +77,7 @@ class PointSource(Struct, frozen=True):
         return into
 
     def compare_bucket(self) -> int | None:
-        """Narrow `extent` and `bucket_batches` to what the live bucket lacks, and return the replaced bytes.
+        """Narrow `extent` and `batches` to what the live bucket lacks, and return the replaced bytes.
 
         Return None if the whole bucket must be restored.
         """
@@ -110,27 +110,30 @@ class PointSource(Struct, frozen=True):
             folder.remove_tree(work.name)  # an interrupted call may have had other batches
         self._export_batches(batches, work)
 
-    def bucket_batches(self) -> tuple[RestoreBatch, ...]:
-        """Return the batches of a bucket that is saved in segments, and none for any other part."""
+    def batches(self) -> tuple[RestoreBatch, ...]:
+        """Return the batches of a directory or of a bucket's segments, and none for a single file."""
         root, file = self.context.root, self._state_file("batches")
         batches = load_state(root, file, tuple[RestoreBatch, ...])
         if batches is None:
             with self._opened() as (repository, manifest):
-                bucket = manifest.buckets.get(self._saved_name(manifest))
-                if bucket is None or not bucket.snapshot:
+                name = self._saved_name(manifest)
+                has_segments = name in manifest.buckets and manifest.buckets[name].snapshot
+                if not has_segments and name not in manifest.directories:
                     return ()
-                entries = list_entries(repository, bucket.snapshot, bucket.path)
-                batches = tuple(divide(entries, bucket.snapshot, bucket.path, BUCKET_BATCH_BYTES))
+                batches = ()
+                for snapshot, path in self._sources(manifest):
+                    entries = list_entries(repository, snapshot, path)
+                    batches += tuple(divide(entries, snapshot, path, BATCH_BYTES))
             save_state(root, file, batches)
         return batches
 
     def largest_download(self) -> int:
-        """Return the size of the largest of `bucket_batches`, or else of the whole part."""
-        return max((each.size for each in self.bucket_batches()), default=self.extent().size)
+        """Return the size of the largest of `batches`, or else of the whole part."""
+        return max((each.size for each in self.batches()), default=self.extent().size)
 
     def largest_archive(self) -> int:
         """Return an upper bound for the size of one archive that a bucket's provider receives."""
-        if not self.bucket_batches():  # format 0.3.0
+        if not self.batches():  # format 0.3.0
             return self.extent().size
         with self._opened() as (repository, manifest):
             [(snapshot, path)] = self._sources(manifest)
@@ -138,8 +141,8 @@ class PointSource(Struct, frozen=True):
         return min(largest, self.largest_download(), self.extent().size)
 
     def export_batch(self, index: int, work: Path) -> None:
-        """Download one of `bucket_batches` to the folder `RESULT` in `work`."""
-        self._export_batch(self.bucket_batches(), index, work)
+        """Download one of `batches` to the folder `RESULT` in `work`."""
+        self._export_batch(self.batches(), index, work)
 
     def _export_batch(self, batches: tuple[RestoreBatch, ...], index: int, work: Path) -> None:
         batch = batches[index]
@@ -185,7 +188,7 @@ class PointSource(Struct, frozen=True):
             batches = [RestoreBatch(snapshot, path)]
             for entry in list_entries(repository, snapshot, path) if segments else ():
                 if Path(entry.path).name in segments:
-                    if batches[-1].size and batches[-1].size + entry.size > BUCKET_BATCH_BYTES:
+                    if batches[-1].size and batches[-1].size + entry.size > BATCH_BYTES:
                         batches.append(RestoreBatch(snapshot, path))
                     batches[-1].size += entry.size
                     batches[-1].patterns += (literal_pattern(entry.path),)
@@ -201,7 +204,7 @@ class PointSource(Struct, frozen=True):
 
     def _download(self, into: Path) -> None:
         if self.context.replaced_bytes is not None:
-            merge(self._export_batches(self.bucket_batches(), into / _UNPACKED), into)
+            merge(self._export_batches(self.batches(), into / _UNPACKED), into)
             return
         size = self.extent().size
         with self._opened() as (repository, manifest), watch_restore(into, disk_alone=True):
@@ -235,22 +238,29 @@ class PointSource(Struct, frozen=True):
     def _parts_folder(self) -> str:
         return f"{TRANSFERS}/{self.context.transfer.id}/parts"
 
+    @property
+    def _owner(self) -> str:
+        """Return the assignment that the point belongs to."""
+        return self.context.transfer.copy_of or self.context.transfer.assignment
+
+    def _backup_set(self) -> BackupSet:
+        spec, generation = self.bundle.declaration.backup, self.context.part.source.generation
+        saved = spec.sets.get(self._owner) if spec else None
+        if saved is None or not 0 < generation <= len(saved.passwords):
+            raise TransferError(f"{self._owner} has no backups of generation {generation}")
+        return saved
+
     @contextmanager
     def _opened(self) -> Iterator[tuple[Repository, Manifest]]:
-        transfer, point, spec = (
-            self.context.transfer,
-            self.context.part.source,
-            self.bundle.declaration.backup,
-        )
-        saved = spec.sets.get(transfer.assignment) if spec else None
-        if spec is None or saved is None or not 0 < point.generation <= len(saved.passwords):
-            raise TransferError(f"{transfer.assignment} has no backups of generation {point.generation}")
+        point, spec, saved = self.context.part.source, self.bundle.declaration.backup, self._backup_set()
+        assert spec is not None
+        identity = self.bundle.declaration.assignments[self._owner].as_
         password, secrets = saved.passwords[point.generation - 1], self.bundle.values.secrets
         if missing := {spec.credential, password, *saved.keys.values()} - secrets.keys():
             raise NotYetError(f"the vault has not delivered {min(missing)}")
         try:
             storage = node_storage(self.context.root, spec, secrets[spec.credential].value)
-            repository = repository_of(storage, transfer.as_, point.generation, secrets[password].value)
+            repository = repository_of(storage, identity, point.generation, secrets[password].value)
             yield repository, self._manifest(repository)
         except StoppedError as error:
             raise NoSpaceError(str(error)) from None
@@ -274,8 +284,9 @@ class PointSource(Struct, frozen=True):
         part = self.context.part
         if part.target.kind in (Storage.DATABASE, Storage.BUCKET):
             dumps = manifest.buckets if part.target.kind is Storage.BUCKET else manifest.databases
+            saved_as = part.saved_as or part.target.location
             # An application's PostgreSQL and MariaDB databases have the same name.
-            candidates = {name for name, dump in dumps.items() if dump.name == part.target.location}
+            candidates = {name for name, dump in dumps.items() if dump.name == saved_as}
             if part.name in candidates:
                 return part.name
             if len(candidates) > 1:
@@ -283,7 +294,7 @@ class PointSource(Struct, frozen=True):
             if len(candidates) == 1:
                 return candidates.pop()
         else:
-            declared = self.bundle.declaration.assignments[self.context.transfer.assignment].directories
+            declared = self.bundle.declaration.assignments[self._owner].directories
             for name in manifest.directories:
                 if manifest.was.get(name, name) == (declared[part.name].was or part.name):
                     return name
@@ -292,11 +303,13 @@ class PointSource(Struct, frozen=True):
     def _check_keys(self, repository: Repository, manifest: Manifest) -> None:
         """Raise `TransferError` if the application would get a key that cannot decrypt the restored data."""
         for name in manifest.keys:
-            id_ = f"{self.context.transfer.assignment}.{name}"
+            id_ = self._backup_set().keys.get(name, f"{self._owner}.{name}")
             spec, current = self.bundle.declaration.secrets.get(id_), self.bundle.values.secrets.get(id_)
             if spec is None or current is None or spec.takes == "apply":
                 continue
             if repository.dump(self.context.part.source.location, f"keys/{name}") != current.value.reveal():
+                if spec.assignment != self.context.transfer.assignment:  # its own data needs that value
+                    raise TransferError(f"the restore point predates the key {id_}; choose a newer point")
                 raise TransferError(
                     f"{id_} was replaced after the restore point; to continue, bring back the old "
                     "value: docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"

@@ -1,7 +1,7 @@
-"""Pass the parts of a restore point to providers on other nodes, which cannot read the backups themselves.
+"""Pass the parts of a restore point to other nodes, which cannot read the backups themselves.
 
-The leader downloads nothing until each provider has checked its space. A bucket then travels in batches, and
-the leader deletes each one after the provider has stored it. Both nodes count the batches in `relayed`.
+The reader downloads nothing until each target has checked its space. A bucket or directory then travels in
+batches, and the reader deletes each one after the target has stored it. Both nodes count them in `relayed`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _LATE = "late"
 def offer_next_batch(executor: Executor) -> bool:
     """Announce the sizes or download one batch. Return False if the providers have stored every batch.
 
-    Call this only when the providers' counts match the leader's.
+    Call this only when the providers' counts match the reader's.
     """
     offered = executor.journal.progress.relayed
     if offered is None:
@@ -37,19 +37,19 @@ def offer_next_batch(executor: Executor) -> bool:
         source, folder, count = _source(executor, part), executor.export_folder(part), offered[part.name]
         with RootDir(folder) as exports:
             exports.remove_tree(str(count))
-        if count < len(source.bucket_batches()):
+        if count < len(source.batches()):
             source.export_batch(count, folder / str(count + 1))
             executor.record(relayed={**offered, part.name: count + 1})
             return True
     return False
 
 
-def store_batches(executor: Executor, leader: TransferProgress, remote: RemoteExports) -> None:
-    """Copy the batches that `leader` offers to this node, and confirm them. Check the space first."""
-    assert leader.relayed is not None
+def store_batches(executor: Executor, reader: TransferProgress, remote: RemoteExports) -> None:
+    """Copy the batches that `reader` offers to this node, and confirm them. Check the space first."""
+    assert reader.relayed is not None
     stored = dict(executor.journal.progress.relayed or {})
     for part in executor.incoming:
-        count = leader.relayed[part.name]
+        count = reader.relayed[part.name]
         if count <= stored.setdefault(part.name, 0):
             continue
         _store_batch(executor, part, remote, str(count))

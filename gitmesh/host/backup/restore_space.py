@@ -29,10 +29,10 @@ class SpaceNeed(Struct, frozen=True):
     entries: int
 
 
-def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
+def check_restore(executor: Executor, reader: TransferProgress | None) -> None:
     """Check the space once per attempt, before the first download. Afterwards, the disks are watched.
 
-    Only the leader can read the point, so a provider takes the sizes from its offer. The size of a
+    Only the reader can open the point, so other nodes take the sizes from its offer. The size of a
     bucket is that of its difference from the point.
     """
     receipt = f"{TRANSFERS}/{executor.transfer.id}/parts/space.checked"
@@ -41,18 +41,18 @@ def check_restore(executor: Executor, leader: TransferProgress | None) -> None:
     extents, replaced = {}, {}
     for part in (*executor.incoming, *executor.outgoing):
         if part.source.node != executor.node:
-            if leader is None or leader.offer is None:
+            if reader is None or reader.offer is None:
                 return
-            extents[part] = Extent(leader.offer.sizes[part.name], 0)
-            replaced = dict(leader.replaced or {})
+            extents[part] = Extent(reader.offer.sizes[part.name], 0)
+            replaced = dict(reader.replaced or {})
         elif isinstance(source := executor.source(executor.context(part)), PointSource):
             if part.target.kind is Storage.BUCKET and (size := source.compare_bucket()) is not None:
                 replaced[part.name] = size
             extent = extents[part] = source.extent()
-            if part.target.kind is Storage.BUCKET and part in executor.outgoing:
+            if part in executor.outgoing:
                 extents[part] = Extent(source.largest_download(), 1)
             elif part.name in replaced:  # a batch is trimmed after its download
-                untrimmed = sum(each.size for each in source.bucket_batches())
+                untrimmed = sum(each.size for each in source.batches())
                 peak = min(extent.size + source.largest_download(), untrimmed)
                 extents[part] = Extent(peak, extent.entries)
     executor.record(replaced=replaced or None)
@@ -118,10 +118,12 @@ def _describe_options(transfer: Transfer, needs: Sequence[SpaceNeed]) -> str:
     largest = max(needs, key=lambda each: each.size).part
     # Backups continue after a refusal, so the newest point may soon hold the unwanted data.
     command = f"gitmesh restore {transfer.assignment} --at {largest.source.location}"
+    if transfer.copy_of:
+        command += f" --from {transfer.copy_of}"
     options = ["free up space there"]
     if largest.target.kind is Storage.BUCKET and not any(TRANSFERS in str(each.folder) for each in needs):
         options[0] += " (SeaweedFS needs up to 1.1 GB free to release deleted objects)"
-    if largest.target.kind is Storage.DIRECTORY:
+    if largest.target.kind is Storage.DIRECTORY and not all(TRANSFERS in str(each.folder) for each in needs):
         options.append(f"use another disk with `--place {largest.name}=PATH`")
     else:
         # A provider cannot move while the restore is open.

@@ -68,7 +68,8 @@ class ApplicationBackup(BackupJob):
         journals = load_journals(node.root).values()
         done = {each.transfer.id for each in journals if each.progress.phase is TransferPhase.DONE}
         transfers = {each.id for each in bundle.declaration.transfers.values() if each.as_ == self.identity}
-        self._in_transfer = bool(transfers - done)
+        copies = {each.id for each in bundle.declaration.transfers.values() if each.copy_of == id_}
+        self._in_transfer = bool((transfers | copies) - done)
         self._restored, refused = 0, set()
         for each in (*load_receipts(node.root), *journals):
             if each.transfer.as_ != self.identity or not each.transfer.has_source(Storage.POINT):

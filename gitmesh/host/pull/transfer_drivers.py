@@ -49,7 +49,7 @@ def target_driver(node: LocalNode, bundle: OpenedBundle, context: PartContext) -
             applied = node.applied_declaration(context.transfer.writer)
             return DirectoryTarget(context, bundle.declaration, applied)
         case Storage.DATABASE:
-            return DatabaseTarget(context, _database(bundle, context, end))
+            return DatabaseTarget(context, _database(bundle, context, end), context.part.saved_as)
         case Storage.BUCKET:
             from gitmesh.host.data.drivers.bucket import BucketTarget  # as above
 

@@ -274,18 +274,18 @@ class _TransferWorker:
 
     def _check_space(self) -> None:
         if self._is_downloading:
-            check_restore(self._executor, self._peers.get(self._executor.transfer.leader))
+            check_restore(self._executor, self._peers.get(self._executor.transfer.reader))
 
     def _store_batches(self) -> None:
-        """On a provider's node, accept what the leader of a restore has offered so far."""
+        """On a target's node, accept what the reader of a restore has offered so far."""
         executor = self._executor
-        leader = self._peers.get(executor.transfer.leader)
-        if leader is None or leader.attempt != self._own.attempt or leader.relayed is None:
+        reader = self._peers.get(executor.transfer.reader)
+        if reader is None or reader.attempt != self._own.attempt or reader.relayed is None:
             return
         if self._is_downloading and executor.incoming:
             remote = self._remote_exports()
             self._check_space()
-            relay.store_batches(executor, leader, remote)
+            relay.store_batches(executor, reader, remote)
             self._back_off = 0
 
     def _read_peers(self) -> None:

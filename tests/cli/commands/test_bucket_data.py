@@ -201,7 +201,7 @@ def test_restored_bucket_may_exceed_the_scratch_space(site, request, monkeypatch
     (world, server, _), provider = site, request.node.callspec.params["site"]
     objects = {str(number): os.urandom(250_000) for number in range(12)}
     monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 1)
-    monkeypatch.setattr(point_source, "BUCKET_BATCH_BYTES", 1_000_000)
+    monkeypatch.setattr(point_source, "BATCH_BYTES", 1_000_000)
     with admin(world, "seaweedfs", server, provider) as client:
         for name, content in objects.items():
             client.put_object(BUCKET, name, BytesIO(content), len(content))
@@ -327,7 +327,7 @@ def test_restore_touches_only_the_difference(site, request, monkeypatch):
     saved = {name: os.urandom(5000) for name in (*differing, "folder/same")}
     saved |= {"marker/": b"", "video": os.urandom(6 << 20)}
     monkeypatch.setattr(buckets, "SEGMENT_OBJECTS", 4)
-    monkeypatch.setattr(point_source, "BUCKET_BATCH_BYTES", 1)
+    monkeypatch.setattr(point_source, "BATCH_BYTES", 1)
     put_object, offer_late_changes, check_space = (
         Minio.put_object,
         relay.offer_late_changes,

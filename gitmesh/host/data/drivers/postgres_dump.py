@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from os import fsdecode, fsencode
 
+from gitmesh.core.model.backup import dump_login
+from gitmesh.core.model.identity import logins
 from gitmesh.host.data.drivers import postgres_grammar as grammar
 from gitmesh.host.data.drivers.database import DumpSelection, RestoreError
 
@@ -82,6 +84,8 @@ class PostgresDump:
         """The schema and name of each routine that `preparations` created. The loader sets this."""
         self._own_extensions = set(trusted) - set(restore.database.extensions)
         self._restore, self._roles = restore, {*roles, "PUBLIC"}
+        if restore.source in restore.database.neighbours:  # its logins must gain no rights to the copy
+            self._roles -= {restore.source, *logins(restore.source), dump_login(restore.source)}
         self.options: str | None = None
         """The options of the dump's `CREATE DATABASE`, including encoding and locale."""
         self.lacks_extensions = False
