@@ -345,6 +345,11 @@ def _highlights(plan: MeshPlan) -> Iterator[str]:
             yield f"starts EMPTY: {_truncated_code(_describe_step(step).partition(' ')[2])}"
         elif step.verb is Verb.RESTORE_DATA:
             yield f"REPLACED from a backup: {_truncated_code(step.subject)}"
+        elif step.verb is Verb.COPY_DATA:
+            yield f"COPIED: {_truncated_code(step.why[0])}"
+        elif step.verb in (Verb.SHARE_KEY, Verb.WITHHOLD_KEY):
+            label = "key SHARED" if step.verb is Verb.SHARE_KEY else "key NOT shared"
+            yield f"{label}: {_truncated_code(f'{step.subject} ({step.why[0]})')}"
         elif step.verb is Verb.PURGE_DATA:
             yield f"PURGED permanently: {_truncated_code(step.subject)}"
     yield from (

@@ -66,6 +66,12 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
         schedule = "hourly"  # a recovery needs the latest release, even if the data is from last night
     requirements = used_requirements(mesh, mesh.assignments[id_])
     marked = {each.name: each.backup_live for each in requirements if each.backup_live}
+    keys = {
+        each.id.partition(".")[2]: each.id
+        for each in read
+        if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
+    }
+    keys |= {name: resolution.bindings[id_, name].borrowed for name in mesh.assignments[id_].keys_from}
     return BackupSet(
         passwords=backups.password_ids(resolution.record, id_),
         directories={
@@ -75,11 +81,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
         },
         databases=databases,
         live=marked if can_read(resolution.formats, V0_4) else {},
-        keys={
-            each.id.partition(".")[2]: each.id
-            for each in read
-            if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
-        },
+        keys=keys,
         schedule=in_zone(schedule, mesh.timezone) if schedule else "",
         scheduled=not is_server and not any(specs[each.provider].stopped for each in databases.values()),
     )

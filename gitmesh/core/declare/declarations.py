@@ -536,6 +536,12 @@ def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
     )
     presents = {hole.secret for hole in found if not isinstance(hole, AnswerHole)}
     presents |= bare.backup.secrets if bare.backup else set()
+    local_keys = set()  # lending such a key must not lift the checks that protect its owner's data
+    for id_ in bare.assignments:
+        for name in resolution.mesh.assignments[id_].keys_from:
+            presents.add(f"{id_}.{name}")  # or the vault would drop the key of the service's earlier data
+            if node_of(borrowed := resolution.bindings[id_, name].borrowed) == bare.node:
+                local_keys.add(borrowed)
     provisions = [each for spec in bare.assignments.values() for each in spec.provides.values()]
     applies = {
         consumer.secret
@@ -546,7 +552,7 @@ def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
     }
     admins = {each.admin for each in provisions if each.admin is not None}
     secret_ids = sorted((presents | applies | admins) & resolution.secrets.keys())
-    lent_secrets = _lent_secrets(resolution, bare)
+    lent_secrets = _lent_secrets(resolution, bare) - local_keys
     return replace(
         bare,
         secrets={

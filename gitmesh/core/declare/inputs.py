@@ -171,6 +171,12 @@ def digest_inputs(resolution: Resolution) -> Inputs:
             own[name].update(row)
             if name != words.get(holder.encode()):
                 links[name] |= nodes
+    for binding in resolution.bindings.values():
+        if key := resolution.secrets.get(binding.borrowed):
+            nodes = {binding.consumer.node, node_of(key.assignment)}
+            for name in nodes:
+                own[name].update(encode((binding.consumer.id, key, mesh.handed.get(key.handed or ""))))
+                links[name] |= nodes
     by_routes = set(_coupled_by_routes(resolution))
     coupled = {name for name, each in mesh.modules.items() if _needs_all_consumers(each)}
     for name, by in {(each.consumer.node, each.by) for each in resolution.bindings.values()}:

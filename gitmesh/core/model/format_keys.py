@@ -55,6 +55,8 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "from": V0_2,
         "fresh": V0_2,
         "restore": V0_3,
+        "restore.from": V0_4,
+        "keys-from": V0_4,
         "stopped": V0_4,
         "values.sso.client-id": V0_4,
         "connects": V0_4,

@@ -479,6 +479,8 @@ class RestoreRequest(Struct, frozen=True):
     generation: int = 1
     taken: str = ""
     only: tuple[str, ...] = ()
+    from_: str = ""
+    """The identity of the service that the point belongs to, if that is another one."""
 
 
 PRODUCTION = "production"
@@ -522,6 +524,8 @@ class Assignment(Struct, frozen=True, dict=True):
     shared: bool = False
     """Whether services in other environments may bind to this one."""
     disposable: Disposable | None = None
+    keys_from: Mapping[str, str] = field(default_factory=dict)
+    """The identity of the service whose key replaces this one's, by requirement."""
 
     @property
     def source_module(self) -> str:

@@ -45,7 +45,7 @@ from gitmesh.core.plan.review import ValueChange, changed_values
 from gitmesh.core.plan.service_changes import Snapshot
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
 from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages, with_warnings
-from gitmesh.core.plan.transfer_plan import address_steps, transfer_steps
+from gitmesh.core.plan.transfer_plan import address_steps, copy_steps, transfer_steps
 from gitmesh.core.plan.unstaged import with_unstaged
 from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution
@@ -172,6 +172,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         kept=(
             *_data_steps(old.mesh, record, new, new_nodes, moved),
             *transfer_steps(record, new),
+            *sort_steps(copy_steps(record, old, new)),
             *upgrade_steps(old.mesh, old.record, new.mesh, new.record, moved),
             *sort_steps(address_steps(old_part, new_part, moved)),
         ),

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.model.ids import renamed_id
-from gitmesh.core.model.mesh import ProviderKind
+from gitmesh.core.model.ids import assignment_of, renamed_id
+from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.transfer import Endpoint, Storage
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.data_copies import data_keys, describe_key
 from gitmesh.core.resolve.resolver import Resolution
 
 
@@ -23,9 +24,8 @@ def transfer_steps(before: Record, new: Resolution) -> Iterator[Step]:
             subject, request = f"{spec.assignment}.{part.name}", new.mesh.assignments[spec.assignment].restore
             if request and part.source.kind is Storage.POINT:
                 point = f"from restore point {request.point[:8]}"
-                effect = (
-                    f"replaces the writes since {request.taken or 'that point'} at {_describe(part.target)}"
-                )
+                lost = "all data" if spec.copy_of else f"the writes since {request.taken or 'that point'}"
+                effect = f"replaces {lost} at {_describe(part.target)}"
                 yield Step(
                     Verb.RESTORE_DATA, subject, (point, effect, "the replaced data is kept until purged")
                 )
@@ -33,6 +33,34 @@ def transfer_steps(before: Record, new: Resolution) -> Iterator[Step]:
                 route = f"from {_describe(part.source)}", f"to {_describe(part.target)}"
                 when = "only if the cancelled move completed" if spec.undoes else "copied automatically"
                 yield Step(Verb.MOVE_DATA, subject, (*route, when))
+
+
+def copy_steps(before: Record, old: Resolution, new: Resolution) -> Iterator[Step]:
+    """Yield a step for each new copy of another service's data, and for the keys that go or stay."""
+    mesh = new.mesh
+    for id_, transfer in new.record.transfers.items():
+        if transfer.spec.copy_of and id_ not in before.transfers:
+            source, target = (
+                mesh.assignments[transfer.spec.copy_of],
+                mesh.assignments[transfer.spec.assignment],
+            )
+            verb = "stays in" if source.environment == target.environment else "crosses into"
+            route = f"{source.environment} data of {source.id} {verb} {target.environment}"
+            yield Step(Verb.COPY_DATA, target.id, (route,))
+            for name in data_keys(mesh.modules[source.module]):
+                if (source.id, name) in new.bindings:
+                    yield _key_step(mesh, source, target, name)
+    for (id_, name), binding in new.bindings.items():
+        was = old.bindings[id_, name].borrowed if (id_, name) in old.bindings else ""
+        if binding.borrowed != was and (
+            lender := mesh.assignments.get(assignment_of(binding.borrowed or was))
+        ):
+            yield _key_step(mesh, lender, binding.consumer, name)
+
+
+def _key_step(mesh: Mesh, source: Assignment, target: Assignment, name: str) -> Step:
+    is_shared, effect = describe_key(mesh, source, target, name)
+    return Step(Verb.SHARE_KEY if is_shared else Verb.WITHHOLD_KEY, f"{source.id}.{name}", (effect,))
 
 
 def _describe(endpoint: Endpoint) -> str:

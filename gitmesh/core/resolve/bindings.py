@@ -45,6 +45,8 @@ class Binding(Struct, frozen=True):
     rule: str
     contract: Contract
     fields: Mapping[str, Json] = field(default_factory=dict)
+    borrowed: str = ""
+    """The ID of another service's secret that the consumer reads instead of its own (`keys-from`)."""
 
 
 class ResolvedSecret(Struct, frozen=True):

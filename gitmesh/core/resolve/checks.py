@@ -20,6 +20,7 @@ from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, require
 from gitmesh.core.resolve.bucket_switches import check_bucket_switches
 from gitmesh.core.resolve.connections import check_connections
 from gitmesh.core.resolve.crossings import check_crossings
+from gitmesh.core.resolve.data_copies import check_borrowed_keys
 from gitmesh.core.resolve.edge_certificates import check_edge_certificates
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
@@ -271,4 +272,5 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_bucket_switches,
     check_transfers,
     check_restores,
+    check_borrowed_keys,
 )

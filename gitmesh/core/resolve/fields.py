@@ -263,7 +263,7 @@ def url_encoded(value: Value) -> Value:
 
 
 def _secret_id(binding: Binding) -> str:
-    return f"{binding.consumer.id}.{binding.requirement.name}"
+    return binding.borrowed or f"{binding.consumer.id}.{binding.requirement.name}"
 
 
 def _local_port_refusal(binding: Binding, owner: Assignment, port: Requirement) -> Refusal:

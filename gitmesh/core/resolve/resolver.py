@@ -61,6 +61,7 @@ from gitmesh.core.resolve.candidates import (
     offers_of,
 )
 from gitmesh.core.resolve.checks import CHECKS
+from gitmesh.core.resolve.data_copies import with_borrowed_keys
 from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.fixed_secrets import generation_settings
@@ -138,7 +139,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     wanted_ports = _port_requests(demand, moved)
     ports, port_refusals = allocate_ports(mesh, renamed_record, wanted_ports, earlier)
     local, local_refusals = _bind_locally(mesh, demand, ports, formats)
-    bindings = local | provided
+    bindings = with_borrowed_keys(mesh, local | provided)
     secrets = _resolve_secrets(mesh, provided)
 
     entries = _build_record_entries(mesh, demand, bindings, ports, secrets)

@@ -10,12 +10,13 @@ from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.format_versions import V0_3, can_read
-from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import Record, RecordedTransfer
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
 from gitmesh.core.model.transfer import Transfer, restore_id
 from gitmesh.core.resolve.backups import dumped_requirements, exclusions, is_application
+from gitmesh.core.resolve.data_copies import assignments_by_identity, copy_problem, version_problem
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -27,39 +28,54 @@ def restorable_data(mesh: Mesh, record: Record, id_: str) -> list[str]:
     return sorted(name for name in names if exclusions(mesh, id_, name) is not None)
 
 
+def point_owner(mesh: Mesh, assignment: Assignment, request: RestoreRequest) -> Assignment | None:
+    """Return the assignment whose backups have the requested point, or None if there is no such service."""
+    return assignments_by_identity(mesh).get(request.from_) if request.from_ else assignment
+
+
+def requested_data(mesh: Mesh, record: Record, id_: str, owner: str) -> list[str]:
+    """Return the data that `id_` has and the backups of `owner` cover. A copy needs no backups itself."""
+    own = {*record.of(id_).places, *dumped_requirements(mesh, record, id_)}
+    return [name for name in restorable_data(mesh, record, owner) if name in own]
+
+
 def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse new restore requests that no node could carry out."""
-    mesh = draft.mesh
     for assignment in draft.demand.assignments:
         if (request := pending_restore(draft.record, assignment)) is None:
             continue
         id_, at = assignment.id, assignment.at.child("restore")
-        if not draft.key_gate.allows(KeyScope.ASSIGNMENT, "restore"):
-            use = "the assignment requests a restore"
-            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "restore", id_, use, at)
-            continue
-        covered = restorable_data(mesh, draft.next_record, id_)
-        if mesh.backup is None:
-            problem = "mesh.yaml has no `backup` setting"
-        elif not covered:
-            problem = "application backups cover none of its data"
-        elif unknown := [name for name in request.only if name not in covered]:
-            problem = f"`{unknown[0]}` is not a directory or database that backups cover"
-        elif request.generation > len(draft.record.backups.get(draft.entries[id_].as_, ())):
-            problem = f"it has no backups of generation {request.generation}"
-        else:
-            if transfer := draft.next_record.transfers.get(
-                restore_id(draft.entries[id_].as_, request.request)
-            ):
-                yield from _check_nesting(transfer, assignment.at.child("place"))
-            continue
-        fixes = (
-            Fix("list the available restore points", "gitmesh backup list"),
-            drop_fix("or remove `restore`"),
-        )
-        yield Refusal(
-            Code.RESTORE_REFUSED, id_, f"the assignment cannot be restored: {problem}", at, answers=fixes
-        )
+        key = "restore.from" if request.from_ else "restore"
+        if not draft.key_gate.allows(KeyScope.ASSIGNMENT, key):
+            use = f"the assignment requests {'a copy of another service' if request.from_ else 'a restore'}"
+            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, key, id_, use, at)
+        elif problem := _restore_problem(draft, assignment, request):
+            fixes = (
+                Fix("list the available restore points", "gitmesh backup list"),
+                drop_fix("or remove `restore`"),
+            )
+            yield Refusal(
+                Code.RESTORE_REFUSED, id_, f"the assignment cannot be restored: {problem}", at, answers=fixes
+            )
+        elif transfer := draft.next_record.transfers.get(restore_id(draft.entries[id_].as_, request.request)):
+            yield from _check_nesting(transfer, assignment.at.child("place"))
+
+
+def _restore_problem(draft: ResolutionDraft, assignment: Assignment, request: RestoreRequest) -> str | None:
+    mesh, record = draft.mesh, draft.next_record
+    if mesh.backup is None:
+        return "mesh.yaml has no `backup` setting"
+    if (owner := point_owner(mesh, assignment, request)) is None:
+        return f"no assignment has the identity {request.from_}"
+    if request.from_ and (problem := copy_problem(mesh, owner, assignment)):
+        return problem
+    if not (covered := requested_data(mesh, record, assignment.id, owner.id)):
+        return "application backups cover none of its data"
+    if unknown := [name for name in request.only if name not in covered]:
+        return f"`{unknown[0]}` is not a directory or database that backups cover"
+    if request.generation > len(draft.record.backups.get(record.of(owner.id).as_, ())):
+        return f"{owner.id} has no backups of generation {request.generation}"
+    return version_problem(mesh, draft.record, owner, assignment) if request.from_ else None
 
 
 def _check_nesting(restore: RecordedTransfer, at: At) -> Iterator[Refusal]:

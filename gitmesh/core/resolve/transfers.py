@@ -30,7 +30,7 @@ from gitmesh.core.model.record import AssignmentRecord, Orphan, Record, Recorded
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.model.transfer import Endpoint, Part, Participant, Storage, Transfer, restore_id
 from gitmesh.core.resolve.backups import BUCKET, dumped_requirements, is_application
-from gitmesh.core.resolve.transfer_checks import restorable_data, transfer_pending_refusal
+from gitmesh.core.resolve.transfer_checks import point_owner, requested_data, transfer_pending_refusal
 from gitmesh.core.resolve.upgrades import VersionChange, image_data_versions, version_changes
 
 
@@ -138,13 +138,19 @@ class _TransferPlanner:
     def start_restore(self, assignment: Assignment, writer: str, request: RestoreRequest) -> None:
         """Consume `request` once all nodes that it needs are enrolled. The restore replaces any move."""
         id_, entry = assignment.id, self.entries[assignment.id]
+        if (owner := point_owner(self.mesh, assignment, request)) is None:
+            return  # `check_restores` refuses it
         fresh = {*entry.fresh} - {*self.before.of(id_).fresh}
-        names = [name for name in restorable_data(self.mesh, self.after, id_) if name not in fresh]
+        names = [name for name in requested_data(self.mesh, self.after, id_, owner.id) if name not in fresh]
         names = [name for name in names if not request.only or name in request.only]
         transfer = self._build(id_, writer if self._participant(node_of(writer)) else "", names)
-        point = Endpoint(Storage.POINT, assignment.node, request.point, generation=request.generation)
+        point = Endpoint(Storage.POINT, owner.node, request.point, generation=request.generation)
         parts = tuple(replace(each, source=point) for each in transfer.spec.parts)
         spec = replace(transfer.spec, id=restore_id(entry.as_, request.request), parts=parts)
+        if request.from_:
+            saved_as = {name: each.as_ for name, each in self.after.of(owner.id).resources.items()}
+            parts = tuple(replace(each, saved_as=saved_as.get(each.name, "")) for each in parts)
+            spec = replace(spec, parts=parts, copy_of=owner.id)
         if all(self._participant(node) for node in spec.data_nodes):
             self.restored[entry.as_] = request.request
             if parts:
@@ -189,7 +195,9 @@ class _TransferPlanner:
         identities = {entry.as_ for entry in self.entries.values()}
         for id_, transfer in self.transfers.items():
             spec = transfer.spec
-            if spec.as_ not in identities or (spec.nodes and lost_nodes(self.mesh, spec)):
+            # A copy never keeps its source from moving, which takes the backup password away.
+            lacks_source = spec.copy_of and spec.copy_of not in self.entries
+            if spec.as_ not in identities or lacks_source or (spec.nodes and lost_nodes(self.mesh, spec)):
                 spec = replace(spec, cancelled=True)
             self.transfers[id_] = replace(transfer, spec=self._with_participants(spec))
         record = replace(

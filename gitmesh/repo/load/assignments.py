@@ -94,6 +94,7 @@ def read_assignment(
         fresh=_bool_or_names(settings.get("fresh", False)),
         moved=_bool_or_names(settings.get("moved", False)),
         from_={name: _read_source(each) for name, each in settings.get("from", {}).items()},
+        keys_from=settings.get("keys-from", {}),
         restore=decode(RestoreRequest, settings["restore"]) if "restore" in settings else None,
     )
 
