@@ -11,7 +11,8 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.add_instance import pin_displaced_consumers
+from gitmesh.app.add_environment import share_mesh_wide_providers, storage_to_duplicate
+from gitmesh.app.add_instance import pin_displaced_consumers, source_module
 from gitmesh.app.add_wiring import providing_modules
 from gitmesh.app.bundled import (
     PinnedFiles,
@@ -36,9 +37,9 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, reads_current_definitions, shipped_modules
 from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
 from gitmesh.catalogue.listing import list_entries
-from gitmesh.core.model.mesh import Module, Node
+from gitmesh.core.model.mesh import PRODUCTION, Module, Node
 from gitmesh.core.model.refusal import Code, Refusal
-from gitmesh.core.model.route import with_sign_in
+from gitmesh.core.model.route import FORWARD_AUTH, with_sign_in
 from gitmesh.core.resolve.seats import GUARDED_SEATS
 from gitmesh.report.terminal import render
 from gitmesh.trust.secret import Secret
@@ -49,6 +50,8 @@ _NODE_INDEPENDENT_CODES = (
     Code.AMBIGUOUS_PROVIDER,
     Code.HANDED_MISSING,
     Code.GRANT_MISSING,
+    Code.ENVIRONMENT_CROSSED,
+    Code.SECRET_CROSSED,
 )
 """Refusals that the operator must fix on any node, so they do not make a node unsuitable."""
 
@@ -102,8 +105,14 @@ class Addition(Struct, frozen=True):
             & changed_paths(self.tree, after)
         )
         # Drafted assignments start from the working tree, so they include its edits.
+        drafted = {id_} | (after.mesh.assignments.keys() - self.head.mesh.assignments.keys())
         if lost := sorted(
-            path for path in overwritten if path in pins or not path.startswith("assignments/")
+            overwritten
+            - {
+                after.mesh.assignments[each].at.file
+                for each in drafted
+                if not after.mesh.assignments[each].spread
+            }
         ):
             raise CommandError(
                 f"adding {self.name} would overwrite uncommitted changes in {', '.join(lost)}\n"
@@ -120,6 +129,7 @@ class Addition(Struct, frozen=True):
         if node in base.mesh.nodes:
             pinned.check_architecture(base.mesh.nodes[node])
         id_, path = f"{self.name}@{node}", f"assignments/{node}/{self.name}.yaml"
+        self._check_same_environment(id_)
         if not self.head.services_running(self.source):
             base = base.with_files(copy_spreads(base, self.source, self.listener.progress))
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
@@ -128,9 +138,27 @@ class Addition(Struct, frozen=True):
             draft, _ = draft_assignment(base, module, node, wishes)
             for contract in sorted(set(_unprovided(draft.after(), id_).values())):
                 draft.checkout = self._with_provider(draft.checkout, contract, node)
+            if id_ not in self.head.mesh.assignments:
+                for server in sorted(storage_to_duplicate(draft.after().mesh, id_)):
+                    reason = f"`{self._environment(node)}` needs its own {server}"
+                    draft.checkout = self._with_server(draft.checkout, server, node, reason)
+                self.listener.show_notes(share_mesh_wide_providers(draft, id_))
             self.listener.show_notes(complete_assignment(draft, module, id_, self.prompter))
             base = draft.after()
         return node, self._with_secrets(base, id_)
+
+    def _environment(self, node: str) -> str:
+        written = self.tree.mesh.assignments.get(f"{self.name}@{node}")
+        return self.wishes.environment or (written.environment if written else PRODUCTION)
+
+    def _check_same_environment(self, id_: str) -> None:
+        """Refuse to take an existing service out of its environment, which a forgotten --instance would."""
+        existing, wanted = self.head.mesh.assignments.get(id_), self.wishes.environment
+        if existing and wanted not in (None, existing.environment):
+            raise UsageError(
+                f"{id_} already runs in `{existing.environment}`\nto run it in `{wanted}` too:",
+                f"gitmesh add {self.source} --instance {self.source}-{wanted} --environment {wanted}",
+            )
 
     def _loaded_module(self, base: Checkout) -> Module:
         """Return the module. If it is invalid and its contracts are outdated, suggest their update."""
@@ -152,6 +180,10 @@ class Addition(Struct, frozen=True):
         seats = (each for each in module.seats if each not in (*taken, *GUARDED_SEATS))
         if wishes.auto_use is None and reads_current_definitions(mesh):
             wishes = replace(wishes, auto_use=True)
+        if wishes.environment not in (None, PRODUCTION):
+            return wishes
+        if wishes.shared is None and FORWARD_AUTH in module.provides and mesh.environments() - {PRODUCTION}:
+            wishes = replace(wishes, shared=True)
         return replace(wishes, seats=(*wishes.seats, *seats))
 
     def _with_provider(self, base: Checkout, contract: str, node: str) -> Checkout:
@@ -163,8 +195,16 @@ class Addition(Struct, frozen=True):
             raise RefusedError(
                 f"{problem}\nnothing was written; add a provider first:", f"gitmesh add {name}{alternatives}"
             )
-        self.listener.show_notes([f"{problem}, so {name} will be added too"])
-        provider = replace(self, name=name, source=name, head=base, wishes=AssignOptions())
+        return self._with_server(base, name, node, problem)
+
+    def _with_server(self, base: Checkout, module: str, node: str, reason: str) -> Checkout:
+        """Add a storage server to the service's environment."""
+        environment = self._environment(node)
+        is_first = environment == PRODUCTION and not base.assignments_of(module)
+        name = module if is_first else f"{module}-{environment}"
+        self.listener.show_notes([f"{reason}, so {name} will be added too"])
+        source, wishes = source_module(base, name, module), AssignOptions(environment=environment)
+        provider = replace(self, name=name, source=source, head=base, wishes=wishes)
         return provider._draft(None if self.tree.assignments_of(name) else node)[1]
 
     def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
@@ -223,7 +263,8 @@ class Addition(Struct, frozen=True):
     @property
     def _command(self) -> str:
         instance = "" if self.name == self.source else f" --instance {self.name}"
-        return f"gitmesh add {self.source}{instance}"
+        environment = f" --environment {self.wishes.environment}" if self.wishes.environment else ""
+        return f"gitmesh add {self.source}{instance}{environment}"
 
     def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
         """Return the `requested` node, the node that already has the module, or a suitable node."""

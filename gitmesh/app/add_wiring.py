@@ -51,10 +51,14 @@ def connections(resolution: Resolution, id_: str) -> Iterator[Connection]:
                     )
             elif not wanted.optional or mesh.contracts[wanted.contract].keeps_content:
                 continue  # switching a service's storage would leave its data behind
-            elif candidates_of(mesh, wanted).able:
+            elif (candidates := candidates_of(mesh, wanted, consumer.environment)).able:
                 yield Connection(
                     requirement=subject,
                     command=f"gitmesh assign {consumer.module} {consumer.node} --use {name}",
+                )
+            elif consumer.id == id_ and candidates.foreign:
+                yield Connection(
+                    requirement=subject, command=f"gitmesh assign {min(candidates.foreign)} --shared"
                 )
             elif consumer.id == id_ and (modules := providing_modules(mesh, wanted.contract)):
                 yield Connection(requirement=subject, command=f"gitmesh add {modules[0]}")

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import click
 
 from gitmesh.app.errors import UsageError
+from gitmesh.cli import completers
 from gitmesh.cli.options import Command
 from gitmesh.cli.output.terminal import print_error
 
@@ -23,6 +24,15 @@ _OPTIONS = (
 
 def assign_options(command: Command) -> Command:
     """Add the options that `assign` and `add` share, named after the fields of `AssignOptions`."""
+    command = click.option(
+        "--shared/--no-shared", default=None, help="Let services in every environment use this provider."
+    )(command)
+    command = click.option(
+        "--environment",
+        metavar="ENVIRONMENT",
+        shell_complete=completers.environments,
+        help="Run the service in this environment, such as staging. Default: production.",
+    )(command)
     command = click.option(
         "--auto-use/--no-auto-use",
         default=None,

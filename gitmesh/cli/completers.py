@@ -60,6 +60,11 @@ def nodes(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 
 @_completer
+def environments(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return mesh.environments()
+
+
+@_completer
 def labels(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return (label for node in mesh.nodes.values() for label in node.labels)
 

@@ -18,7 +18,7 @@ from gitmesh.app.names import candidates_hint, select_id, with_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.ids import NAME, module_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.model.route import OPTIONS, has_options, with_sign_in
 from gitmesh.core.model.wording import first_and_more
@@ -40,6 +40,11 @@ def require_module(mesh: Mesh, name: str) -> Module:
     if name in mesh.nodes:
         raise UsageError(f"`{name}` is a node, not a module\npass MODULE before NODE")
     raise unknown_name_error("module", name, mesh.modules, mesh.broken)
+
+
+def check_environment_name(name: str | None) -> None:
+    if name is not None and not re.fullmatch(NAME, name):
+        raise UsageError("invalid environment name\nuse a-z, 0-9 and `-`, as in `staging` or `test-2`")
 
 
 def check_node_exists(mesh: Mesh, name: str) -> None:

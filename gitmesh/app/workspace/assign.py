@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.workspace.arguments import (
+    check_environment_name,
     check_grant,
     check_node_exists,
     check_seat,
@@ -38,7 +39,7 @@ from gitmesh.core.data.orphans import orphans_of, reclaim_settings
 from gitmesh.core.data.requirements import is_fixed_secret, stateful_requirements
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.identity import make_identity
-from gitmesh.core.model.mesh import Json, Module
+from gitmesh.core.model.mesh import PRODUCTION, Json, Module
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.bindings import default_place
@@ -61,8 +62,11 @@ class AssignOptions(Struct, frozen=True):
     moved: tuple[str, ...] = ()
     without: tuple[str, ...] = ()
     auto_use: bool | None = None
+    environment: str | None = None
+    shared: bool | None = None
 
     def __post_init__(self) -> None:
+        check_environment_name(self.environment)
         if both := sorted({*self.uses} & {*self.without}):
             raise UsageError(f"--use and --without cannot both be used for `{both[0]}`")
         if both := sorted({*self.moved} & {*self.fresh}):
@@ -113,6 +117,14 @@ def draft_assignment(
     id_, is_new = f"{module.name}@{node}", not draft.blob
     if is_new and module.derived_from:
         draft.put(["module"], module.derived_from)
+    for key, value, default in (
+        ("environment", options.environment, PRODUCTION),
+        ("shared", options.shared, False),
+    ):
+        if value == default:
+            draft.drop([key])
+        elif value is not None:
+            draft.put([key], value)
     # Headings touch the whole file, so adding them to a small edit would conflict with other branches.
     if is_new or draft.spread or (options == AssignOptions() and not typed_values):
         add_assignment_headings(draft, module)
@@ -120,7 +132,8 @@ def draft_assignment(
         _check_not_elsewhere(checkout, module.name, node, options.moved)
     uses = list(options.uses)
     if options.auto_use and id_ not in checkout.mesh.assignments:
-        uses += (each for each in _initial_storage(checkout, module, id_) if each not in options.without)
+        storage = _initial_storage(checkout, module, id_, options.environment or PRODUCTION)
+        uses += (each for each in storage if each not in options.without)
     if is_new and not options.fresh:
         _reclaim_orphans(draft, module, node, uses)
     _put_uses(draft, module, uses, options)
@@ -179,7 +192,7 @@ def assignable_module(checkout: Checkout, module: str) -> Module:
     return require_module(checkout.mesh, module)
 
 
-def _initial_storage(checkout: Checkout, module: Module, id_: str) -> list[str]:
+def _initial_storage(checkout: Checkout, module: Module, id_: str, environment: str) -> list[str]:
     """Return the optional storage for a new assignment: what it used before, or else what the mesh offers.
 
     The choice is written to the file once, because switching later would leave data behind.
@@ -192,7 +205,12 @@ def _initial_storage(checkout: Checkout, module: Module, id_: str) -> list[str]:
     ]
     if earlier := {*orphans_of(checkout.record.orphans, id_), *checkout.record.of(id_).providers}:
         return [each.name for each in storage if each.name in earlier]
-    return [each.name for each in storage if candidates_of(mesh, each).able]
+    in_production = [
+        each for each in checkout.services_running(module.source_name) if each.environment == PRODUCTION
+    ]
+    if environment != PRODUCTION and in_production:  # so that production's restore points fit
+        return [each.name for each in storage if in_production[0].opts_into(each.name)]
+    return [each.name for each in storage if candidates_of(mesh, each, environment).able]
 
 
 def _put_uses(draft: AssignmentDraft, module: Module, uses: Sequence[str], options: AssignOptions) -> None:

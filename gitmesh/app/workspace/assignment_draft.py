@@ -10,7 +10,7 @@ from msgspec import Struct
 from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
-from gitmesh.core.model.mesh import Assignment, Json, Module
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Module
 from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.yaml.document import read
@@ -136,6 +136,8 @@ class AssignmentDraft(Struct):
 
 def _copyable_settings(assignment: Assignment) -> dict[str, Json]:
     settings: dict[str, Json] = {
+        "environment": None if assignment.environment == PRODUCTION else assignment.environment,
+        "shared": assignment.shared,
         "pins": dict(assignment.pins),
         "uses": list(assignment.uses),
         "auto-use": assignment.auto_use,

@@ -74,7 +74,8 @@ def add(
     written until you confirm; without a terminal, pass --yes.
 
     To run a module again, on any node, name the new service: `gitmesh add wordpress --instance blog`. Other
-    commands then take that name.
+    commands then take that name. With `--environment staging`, staging gets its own database and bucket
+    servers, and shares production's reverse proxy and sign-on.
 
     The command then commits only this change, pushes it, and waits until the site responds with a valid
     certificate. Local names use Caddy's own certificate authority. If you have root SSH access, the nodes

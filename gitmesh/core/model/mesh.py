@@ -568,11 +568,19 @@ class Assignment(Struct, frozen=True, dict=True):
 
 
 class ValueLayers(Struct, frozen=True):
-    """`values/<module>.yaml`: values for the whole mesh, and by label."""
+    """`values/<module>.yaml`: values for the whole mesh, by label and by environment."""
 
     at: At
     mesh: Mapping[str, Json] = field(default_factory=dict)
     labels: Mapping[str, Mapping[str, Json]] = field(default_factory=dict)
+    environments: Mapping[str, Mapping[str, Json]] = field(default_factory=dict)
+
+    def sections(self) -> list[tuple[Mapping[str, Json], At]]:
+        """Return each map of values with its location."""
+        found = [(self.mesh, self.at.child("mesh"))]
+        for key, by_name in (("labels", self.labels), ("environments", self.environments)):
+            found += ((values, self.at.child(key, name)) for name, values in by_name.items())
+        return found
 
 
 class Registry(Struct, frozen=True):
@@ -664,6 +672,9 @@ class Mesh(Struct, frozen=True):
 
     Dependent checks are skipped, so that one mistake causes one refusal.
     """
+
+    def environments(self) -> set[str]:
+        return {each.environment for each in self.assignments.values()}
 
     def defined_modules(self) -> dict[str, Module]:
         """Return the modules that have their own files, without those derived for named instances."""
