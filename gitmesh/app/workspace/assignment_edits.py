@@ -17,6 +17,7 @@ from gitmesh.app.errors import (
 )
 from gitmesh.app.workspace.allowances import allow_last_removal
 from gitmesh.app.workspace.arguments import (
+    check_environment_name,
     check_setting_key,
     lookup_requirement,
     parse_place,
@@ -153,7 +154,11 @@ def set_assignment_value(
 
 
 def set_values(
-    checkout: Checkout, owner: str, values: Mapping[str, Json], label: str | None = None
+    checkout: Checkout,
+    owner: str,
+    values: Mapping[str, Json],
+    label: str | None = None,
+    environment: str | None = None,
 ) -> MeshEdit:
     """Return one edit that sets all `values` for `owner`, an assignment's ID or a whole module."""
     edit = MeshEdit(checkout, {})
@@ -162,7 +167,7 @@ def set_values(
         if "@" in owner:
             step = set_assignment_value(current, owner, key, value)
         else:
-            step = set_shared_value(current, owner, key, value, label)
+            step = set_shared_value(current, owner, key, value, label, environment=environment)
         edit = MeshEdit(checkout, {**edit.changes, **step.changes}, step.about, [*edit.notes, *step.notes])
     return edit
 
@@ -211,11 +216,20 @@ def _check_label(mesh: Mesh, label: str | None) -> None:
         raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
 
 
-def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, label: str | None) -> MeshEdit:
-    """Return the edit that sets a value for a label or the whole mesh. None removes the value (B5, G17)."""
+def set_shared_value(
+    checkout: Checkout,
+    module: str,
+    key: str,
+    value: Json,
+    label: str | None,
+    *,
+    environment: str | None = None,
+) -> MeshEdit:
+    """Return the edit that sets a value for an environment, label or mesh. None removes it (B5, G17)."""
     mesh = checkout.mesh
     definition = require_module(mesh, module)
     _check_label(mesh, label)
+    check_environment_name(environment)
     if is_connection_key(definition, key):
         raise UsageError(f"`{key}` belongs in an assignment or a spread", f"gitmesh set {module} {key}=VALUE")
     if "." in key and not setting_key(definition, key):
@@ -229,6 +243,8 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, lab
     path = f"values/{module}.yaml"
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
     keys = ["mesh", key] if label is None else ["labels", label, key]
+    if environment is not None:
+        keys = ["environments", environment, key]
     if value is None:
         check_setting_key(mesh, definition, key)
         draft.drop(keys)
@@ -245,6 +261,20 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: Json, lab
         else None
     )
     return _without_unused_secrets(MeshEdit(checkout, {path: blob}, touched), definition, key)
+
+
+def share_secret(checkout: Checkout, name: str, *, shared: bool) -> MeshEdit:
+    """Return the edit that lets every environment read a supplied secret, or only one again (B25)."""
+    mesh = checkout.mesh
+    if name not in (*mesh.handed, *mesh.shared_secrets):
+        known = ", ".join(sorted(mesh.handed)) or "none"
+        raise UsageError(f"no supplied secret has this name\nsupplied secrets: {known}")
+    draft = AssignmentDraft(checkout, "mesh.yaml", checkout.files["mesh.yaml"])
+    if shared:
+        draft.add("shared-secrets", name)
+    else:
+        draft.remove("shared-secrets", name)
+    return MeshEdit(checkout, {draft.path: draft.blob})
 
 
 def pin_provider(

@@ -41,7 +41,7 @@ def _mask_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) ->
     """Mask every field that contains a value that `check` reports as a plaintext password."""
     assigned = mesh.assignments[assignment]
     layers = mesh.values.get(assigned.source_module)
-    given = [assigned.values, *((layers.mesh, *layers.labels.values()) if layers else ())]
+    given = [assigned.values, *(values for values, _ in (layers.sections() if layers else ()))]
     warned = {each.subject for each in plaintext_password_warnings(mesh)}
     hidden = {
         text

@@ -71,9 +71,8 @@ def _value_maps(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json
     for each in mesh.assignments.values():
         yield each.module, None if each.spread else each.node, each.values, each.at.child("values")
     for module, layers in mesh.values.items():
-        yield module, None, layers.mesh, layers.at.child("mesh")
-        for label, values in layers.labels.items():
-            yield module, None, values, layers.at.child("labels", label)
+        for values, at in layers.sections():
+            yield module, None, values, at
 
 
 def _named_scalars(name: str, value: Json) -> Iterator[tuple[str, str]]:

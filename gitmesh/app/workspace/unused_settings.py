@@ -44,6 +44,19 @@ def _unknown_names(mesh: Mesh, spreads: dict[str, Json]) -> Iterator[_Finding]:
     for at, label, effect in _label_uses(mesh, spreads):
         if label and label not in labels:
             yield at, f"no node has the label `{label}`, so {effect}", suggest(label, sorted(labels), "label")
+    environments = mesh.environments()
+    for layers in mesh.values.values():
+        for name in sorted(layers.environments.keys() - environments):
+            message = f"no service is in the environment `{name}`, so these values are not used"
+            yield (
+                layers.at.child("environments", name),
+                message,
+                suggest(name, sorted(environments), "environment"),
+            )
+    for index, name in enumerate(mesh.shared_secrets):
+        if name not in mesh.handed:
+            at = mesh.at.child("shared-secrets", index).of_value()
+            yield at, "no supplied secret has this name", suggest(name, mesh.handed, "supplied secret")
     for file, spread in spreads.items():
         for index, name in enumerate(spread.get("except", ())):
             if name not in mesh.nodes:

@@ -34,11 +34,23 @@ from gitmesh.cli.pr_option import pr_option
     help="Keep or remove a trailing newline. Default: ask in a terminal, otherwise keep it.",
 )
 @click.option("--new", is_flag=True, help="Supply a secret that nothing in the mesh requires yet.")
+@click.option(
+    "--shared/--no-shared",
+    default=None,
+    help="Let every environment read a secret that is already supplied. Reads no value.",
+)
 @pr_option
 @repo_option
 @format_option
 def hand(
-    name: str, file: Path | None, stdin: bool, keep: bool | None, new: bool, repo: Path | None, form: str
+    name: str,
+    file: Path | None,
+    stdin: bool,
+    keep: bool | None,
+    new: bool,
+    shared: bool | None,
+    repo: Path | None,
+    form: str,
 ) -> None:
     """Supply a secret, such as a password or API key.
 
@@ -52,6 +64,7 @@ def hand(
     Exits with 3 if the value violates its contract or the vault node is revoked.
     """
     from gitmesh.app.keys.hand import hand_secret
+    from gitmesh.app.workspace.assignment_edits import share_secret
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
 
@@ -63,6 +76,13 @@ def hand(
             )
         if file is not None and stdin:
             raise UsageError("--file and --stdin cannot be used together")
+        if shared is not None:
+            if file or stdin or new or keep is not None:
+                raise UsageError(
+                    "--shared and --no-shared read no value\nsupply the secret in a separate command"
+                )
+            save_and_print(share_secret(open_to_edit(repo), name, shared=shared), form)
+            return
         edit = hand_secret(
             open_to_edit(repo), name, lambda: read_secret_input(name, file, stdin, keep), new=new, file=file
         )

@@ -67,7 +67,9 @@ class _TakesDashedValues(click.Command):
     type=click.UNPROCESSED,
     shell_complete=completers.keys,
 )
-@click.option("--unset", is_flag=True, help="Remove the value from the assignment, label or mesh.")
+@click.option(
+    "--unset", is_flag=True, help="Remove the value from the assignment, environment, label or mesh."
+)
 @click.option(
     "--secret",
     is_flag=True,
@@ -76,6 +78,12 @@ class _TakesDashedValues(click.Command):
 )
 @click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of NAME.")
 @click.option("--label", metavar="LABEL", help="Set the value for NAME on nodes with this label.")
+@click.option(
+    "--environment",
+    metavar="ENVIRONMENT",
+    shell_complete=completers.environments,
+    help="Set the value for the module NAME in this environment.",
+)
 @pr_option
 @repo_option
 @format_option
@@ -86,6 +94,7 @@ def set_value(
     secret: bool,
     for_mesh: bool,
     label: str | None,
+    environment: str | None,
     repo: Path | None,
     form: str,
 ) -> None:
@@ -106,15 +115,17 @@ def set_value(
     `node:athens:22`. `outbound` limits traffic that leaves the mesh: `none`, `any` or address ranges. To
     add or remove entries, write `+=` or `-=`, as in `connects+=gitea`.
 
-    With --mesh or --label, the value is shared and written to values/NAME.yaml. An assignment's own
-    value overrides a label's value, which overrides the mesh's value.
+    With --environment, --label or --mesh, the value is shared and written to values/NAME.yaml. A service uses
+    its own value, or else its environment's, its label's or the mesh's, in that order.
     """
     with report_errors_as(form):
         values = _parse_values(words, unset=unset, secret=secret)
         if for_mesh and label is not None:
             raise UsageError("--mesh and --label cannot be combined")
+        if environment is not None and (for_mesh or label is not None):
+            raise UsageError("--environment cannot be combined with --mesh or --label")
         checkout = open_to_edit(repo)
-        shared = for_mesh or label is not None
+        shared = for_mesh or label is not None or environment is not None
         owner = whole_module(checkout, assignment) if shared else require_assignment(checkout, assignment).id
         if secret:
             from gitmesh.app.keys.secret_variable import set_secret_variable
@@ -126,11 +137,11 @@ def set_value(
                 checkout,
                 owner,
                 key,
-                lambda value: set_values(checkout, owner, {key: value}, label),
+                lambda value: set_values(checkout, owner, {key: value}, label, environment),
                 lambda: read_secret_input(key, None, stdin=False, keep=False),
             )
         else:
-            edit = set_values(checkout, owner, values, label)
+            edit = set_values(checkout, owner, values, label, environment)
         if unset and (warning := ineffective_unset_warning(edit, words[0])):
             click.echo(warning, err=True)
         save_and_print(edit, form)

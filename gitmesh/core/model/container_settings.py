@@ -133,9 +133,11 @@ def _own_value(container: Container, key: SettingKey) -> object:
 
 
 def value_layers(mesh: Mesh, assignment: Assignment) -> Iterator[tuple[Mapping[str, Json], At, list[str]]]:
-    """Yield (values, file location, keys) for the assignment, its node's labels and then the mesh (B5)."""
+    """Yield (values, file location, keys) for the assignment, its environment, labels and the mesh (B5)."""
     yield assignment.values, assignment.at, ["values"]
     if layers := mesh.values.get(assignment.source_module):
+        if values := layers.environments.get(assignment.environment):
+            yield values, layers.at, ["environments", assignment.environment]
         node = mesh.nodes.get(assignment.node)
         for label in sorted(layers.labels.keys() & set(node.labels if node else ())):
             yield layers.labels[label], layers.at, ["labels", label]

@@ -21,6 +21,7 @@ class KeyScope(Enum):
     MESH = "`mesh.yaml`"
     NODE = "Node"
     ASSIGNMENT = "Assignment"
+    VALUES = "Values file"
     REQUIREMENT = "Requirement"
     ROUTE = "Route"
     CONTAINER = "Container"
@@ -66,6 +67,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "module": V0_4,
         "disposable": V0_4,
     },
+    KeyScope.VALUES: {"environments": V0_4},
     KeyScope.REQUIREMENT: {"was": V0_2, "owner": V0_2, "mesh": V0_4},
     KeyScope.ROUTE: {
         "aliases": V0_3,

@@ -40,6 +40,7 @@ def shared_changes(old: Resolution, new: Resolution) -> tuple[SharedChange, ...]
         *_values_file_changes(old.mesh, new.mesh),
     ]
     found += [
+        *_environment_changes(old, new),
         *_automatic_use_changes(old, new),
         *_handed_secret_changes(old, new),
         *_spread_changes(old.mesh, new.mesh),
@@ -136,6 +137,30 @@ def _automatic_use_changes(old: Resolution, new: Resolution) -> Iterator[SharedC
     return (_build_change(file, affected) for file, affected in touched.items())
 
 
+def _environment_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
+    """Yield the services and secrets whose environments change, which may alter no declaration."""
+    # By identity, so that a move or rename in the same commit does not hide the change.
+    earlier = {old.record.of(id_).as_: each for id_, each in old.mesh.assignments.items()}
+    touched: dict[str, list[AffectedAssignment]] = {}
+    for id_, each in new.mesh.assignments.items():
+        before = earlier.get(new.record.of(id_).as_)
+        if before and before.environment != each.environment:
+            why = f"takes its data and secrets from {before.environment} to {each.environment}"
+            touched.setdefault(f"{each.at.file} environment: {each.environment}", []).append(
+                AffectedAssignment(id_, why)
+            )
+        if each.shared != bool(before and before.shared):
+            why = "serves every environment" if each.shared else f"serves only {each.environment}"
+            touched.setdefault(f"{each.at.file} shared", []).append(AffectedAssignment(id_, why))
+    for name in {*old.mesh.shared_secrets} ^ {*new.mesh.shared_secrets}:
+        readers = (each.assignment for each in new.secrets.values() if each.handed == name)
+        verb = "adds" if name in new.mesh.shared_secrets else "removes"
+        touched[f"mesh.yaml shared-secrets: {verb} {name}"] = [
+            AffectedAssignment(each, "reads it") for each in readers
+        ]
+    return (_build_change(file, affected) for file, affected in touched.items())
+
+
 def _contract_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     for name in differing_keys(old.contracts, new.contracts):
         contract = new.contracts.get(name) or old.contracts[name]
@@ -154,11 +179,14 @@ def _values_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         nothing = ValueLayers(given.at)
         before, after = old.values.get(module, nothing), new.values.get(module, nothing)
         labels = set(differing_keys(before.labels, after.labels))
+        environments = differing_keys(before.environments, after.environments)
         touched = []
         for mesh, each in _all_assignments(old, new):
             node_labels = sorted(labels.intersection(mesh.nodes[each.node].labels))
             if each.source_module == module and before.mesh != after.mesh:
                 touched.append(AffectedAssignment(each.id, "uses this module"))
+            elif each.source_module == module and each.environment in environments:
+                touched.append(AffectedAssignment(each.id, f"is in {each.environment}"))
             elif each.source_module == module and node_labels:
                 touched.append(AffectedAssignment(each.id, f"its node has the label {node_labels[0]}"))
         yield _build_change(given.at.file, touched)

@@ -74,11 +74,14 @@ def values_schema(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json
     values = _allow_null(
         closed_object("Values of the module's requirements.", known, ()) | _CONTAINER_SETTINGS
     )
-    labels = {**general["properties"]["labels"], "additionalProperties": values}
+    named = {
+        key: {**general["properties"][key], "additionalProperties": values}
+        for key in ("labels", "environments")
+    }
     return {
         **general,
         "title": f"values/{module.name}.yaml",
-        "properties": {**general["properties"], "mesh": values, "labels": labels},
+        "properties": {**general["properties"], "mesh": values, **named},
     }
 
 

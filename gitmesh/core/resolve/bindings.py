@@ -218,7 +218,7 @@ def _bind_placed_path(node: Node, assignment: Assignment, requirement: Requireme
 
 
 def layered_value(mesh: Mesh, assignment: Assignment, key: str) -> tuple[bool, Json, At]:
-    """Look up `key` in the assignment, its node's labels and then the mesh (B5).
+    """Look up `key` in the assignment, its environment, its node's labels and then the mesh (B5).
 
     Return (found, value, source location). Conflicting labels were already refused by the loader.
     """

@@ -37,6 +37,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.shared_secrets:
         at = mesh.at.child("shared-secrets")
         yield from gate.check(KeyScope.MESH, "shared-secrets", "mesh.yaml", "the mesh shares secrets", at)
+    if layers := next((each for each in mesh.values.values() if each.environments), None):
+        use, at = "the file sets values by environment", layers.at.child("environments")
+        yield from gate.check(KeyScope.VALUES, "environments", at.file, use, at)
     if mesh.rollout and mesh.rollout.labels[1:]:
         at = At("mesh.yaml", ("rollout", "then"))
         yield from gate.check(KeyScope.MESH, "rollout.then", "mesh.yaml", "the mesh uses `rollout.then`", at)

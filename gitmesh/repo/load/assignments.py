@@ -59,9 +59,10 @@ def without_empty_sections(kind: str, value: Json) -> Json:
     """Return a document without its null sections, such as those with only comments."""
     if not isinstance(value, dict) or kind not in ("assignment", "spread", "values"):
         return value
-    if kind == "values" and isinstance(labels := value.get("labels"), dict):
-        value = {**value, "labels": {name: each for name, each in labels.items() if each is not None} or None}
-    sections = ("mesh", "labels") if kind == "values" else SECTIONS
+    for key in ("labels", "environments") if kind == "values" else ():
+        if isinstance(named := value.get(key), dict):
+            value = {**value, key: {name: each for name, each in named.items() if each is not None} or None}
+    sections = ("mesh", "labels", "environments") if kind == "values" else SECTIONS
     return {key: each for key, each in value.items() if each is not None or key not in sections}
 
 
@@ -369,9 +370,7 @@ def check_layers(
     """Return refusals for unknown, mistyped, per-assignment or conflicting shared values (B5)."""
     keys = value_keys(module, contracts)
     refusals: list[Refusal] = []
-    sections = [(layers.mesh, ("mesh",)), *((each, ("labels", name)) for name, each in layers.labels.items())]
-    for values, where in sections:
-        at = layers.at.child(*where)
+    for values, at in layers.sections():
         own = {key for key in values if "." in key and key in keys}
         shared = {key: value for key, value in values.items() if key not in own}
         refusals += _check_values(shared, keys, module, f"values/{module.name}", at)
@@ -420,7 +419,8 @@ def _check_labels(
                 ),
                 None,
             )
-            if other is not None and key not in assignment.values:
+            overriding = (*assignment.values, *layers.environments.get(assignment.environment, ()))
+            if other is not None and key not in overriding:
                 clashes.setdefault((key, labels_with_key[0], other), []).append(assignment)
     return [
         _label_conflict_refusal(layers, module, key, one=one, other=other, affected=affected)

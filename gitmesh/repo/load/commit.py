@@ -584,7 +584,9 @@ class _CommitLoader:
             if not is_valid:
                 self.broken.add(f"values/{name}")
                 continue
-            written = ValueLayers(At(file), value.get("mesh", {}), value.get("labels", {}))
+            written = ValueLayers(
+                At(file), value.get("mesh", {}), value.get("labels", {}), value.get("environments", {})
+            )
             layers[name] = layers_with_current_names(written, requirement_renames(modules.get(name)))
             if name in modules and (source := modules[name].derived_from):
                 fix = f"move these values to the instance's assignment, or to values/{source}.yaml"

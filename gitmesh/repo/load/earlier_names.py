@@ -47,7 +47,8 @@ def with_current_names(each: Assignment, names: RequirementRenames) -> Assignmen
 def layers_with_current_names(each: ValueLayers, names: RequirementRenames) -> ValueLayers:
     """Return the shared values with former requirement names replaced."""
     labels = {label: _rename_keys(values, names) for label, values in each.labels.items()}
-    return replace(each, mesh=_rename_keys(each.mesh, names), labels=labels) if names else each
+    environments = {name: _rename_keys(values, names) for name, values in each.environments.items()}
+    return replace(each, mesh=_rename_keys(each.mesh, names), labels=labels, environments=environments)
 
 
 def current_secret_id(id_: str, modules: Mapping[str, Module]) -> str:
