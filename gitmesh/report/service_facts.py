@@ -10,6 +10,8 @@ from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.image_versions import tag_of
+from gitmesh.core.model.mesh import PRODUCTION
+from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.uniqueness import normalise_name
 
 
@@ -22,6 +24,7 @@ class ServiceFacts(Struct, frozen=True):
     """The tag that the digest selects, for each image whose tag was edited."""
     newer: Mapping[str, ImageFinding] = field(default_factory=dict)
     """The findings of the weekly image check, by container."""
+    environment: str = PRODUCTION
 
     def describe_updates(self) -> str:
         """Return the newer tags, or an empty string."""
@@ -44,7 +47,7 @@ class ServiceFacts(Struct, frozen=True):
         return selected
 
 
-def service_facts(declarations: Iterable[DeclarationOutline]) -> dict[str, ServiceFacts]:
+def service_facts(declarations: Iterable[DeclarationOutline], record: Record) -> dict[str, ServiceFacts]:
     """Return the facts of each assignment, by ID."""
     specs = {id_: spec for each in declarations for id_, spec in each.assignments.items()}
     urls: dict[str, list[str]] = {}
@@ -55,7 +58,9 @@ def service_facts(declarations: Iterable[DeclarationOutline]) -> dict[str, Servi
                 urls.setdefault(assignment_of(route.to), []).append(url)
     return {
         id_: ServiceFacts(
-            tuple(urls.get(id_, ())), {name: each.image for name, each in spec.containers.items()}
+            tuple(urls.get(id_, ())),
+            {name: each.image for name, each in spec.containers.items()},
+            environment=record.of(id_).environment or PRODUCTION,
         )
         for id_, spec in specs.items()
     }

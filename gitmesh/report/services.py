@@ -8,7 +8,7 @@ from msgspec import Struct, to_builtins
 
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import tag_of
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.mesh import PRODUCTION, Json
 from gitmesh.report.backups import backups_of, format_ago
 from gitmesh.report.overview import Overview
 from gitmesh.report.screen import Screen
@@ -32,6 +32,7 @@ class Service(Struct, frozen=True, rename="kebab"):
     reported: str = APPLIED
     """The state in the node's report, which `state` refines."""
     update: str = ""
+    environment: str = PRODUCTION
 
     @property
     def json_state(self) -> str:
@@ -64,6 +65,7 @@ def services_of(overview: Overview) -> list[Service]:
                     node=node.node,
                     state=overview.states[id_],
                     reported=state,
+                    environment=facts.environment,
                     urls=facts.urls,
                     images=images,
                     update=facts.describe_updates(),
@@ -74,8 +76,25 @@ def services_of(overview: Overview) -> list[Service]:
     return sorted(found, key=lambda each: (each.module, each.node))
 
 
+def group_by_environment(services: Iterable[Service]) -> dict[str, list[Service]]:
+    """Return the services by environment, production first. If all are in production, the key is ""."""
+    groups: dict[str, list[Service]] = {}
+    for each in sorted(services, key=lambda each: (each.environment != PRODUCTION, each.environment)):
+        groups.setdefault(each.environment, []).append(each)
+    return groups if groups.keys() - {PRODUCTION} else {"": groups.get(PRODUCTION, [])}
+
+
 def service_table(services: Iterable[Service], now: int, screen: Screen) -> Iterator[str]:
-    """Yield a heading and one row per service."""
+    """Yield a table for each environment, with one row per service."""
+    for number, (environment, group) in enumerate(group_by_environment(services).items()):
+        if number:
+            yield ""
+        if environment:
+            yield f"{environment}:"
+        yield from _format_rows(group, now, screen)
+
+
+def _format_rows(services: Iterable[Service], now: int, screen: Screen) -> Iterator[str]:
     rows = []
     for each in services:
         backup = format_ago(each.last_backup, now) if each.last_backup else ""

@@ -380,7 +380,7 @@ def status_of(
         vault=published.record.holders.get("mesh-vault", ""),
         controller=published.record.holders.get("mesh-controller", ""),
         issued=head.deploy.issued,
-        services=with_findings(service_facts(declared.values()), images),
+        services=with_findings(service_facts(declared.values(), published.record), images),
         lacks_backup_settings=mesh.backup is None,
         previews={id_ for id_, each in published.record.assignments.items() if each.disposable},
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 from msgspec import Struct, field, to_builtins
@@ -62,7 +63,7 @@ def add(
     repo: Path | None,
     form: str,
     auto_use: bool | None,
-    **options: tuple[str, ...],
+    **options: Any,
 ) -> None:
     """Deploy a service, or list the available ones.
 

@@ -132,6 +132,8 @@ class AssignmentRecord(Struct, frozen=True):
     upgrades: Mapping[str, UpgradeAttempt] = field(default_factory=dict)
     not_started: bool = False
     transferring: tuple[str, ...] = ()
+    environment: str | None = None
+    """None means production."""
     instance_of: str | None = None
     """The module of a named instance."""
     release_images: tuple[str, ...] = ()

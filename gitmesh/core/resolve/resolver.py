@@ -37,7 +37,7 @@ from gitmesh.core.model.format_versions import (
     release_to_record,
 )
 from gitmesh.core.model.identity import identity_of
-from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Requirement
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Contract, Mesh, ProviderKind, Requirement
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 from gitmesh.core.resolve import choose as choosing
@@ -422,6 +422,7 @@ def _build_record_entries(
             resources=resources.get(each.id, {}),
             was=demand.originals[each.id],
             secrets=fixed.get(each.id, {}),
+            environment=None if each.environment == PRODUCTION else each.environment,
             instance_of=each.instance_of,
             disposable=each.disposable is not None,
         )

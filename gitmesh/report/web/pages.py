@@ -23,7 +23,7 @@ from gitmesh.report.newer_images import image_notes
 from gitmesh.report.nodes import capacity_figures
 from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands
 from gitmesh.report.safe import safe
-from gitmesh.report.services import Service, services_of
+from gitmesh.report.services import Service, group_by_environment, services_of
 from gitmesh.report.states import TONES
 from gitmesh.report.status import collapse_remarks
 from gitmesh.report.uses import describe_losses
@@ -93,6 +93,7 @@ class SiteRenderer:
         overview, resolution = snapshot.overview, snapshot.resolution
         self.status, self.states = overview.status, overview.states
         self.services = {each.id: each for each in services_of(overview)}
+        self.environments = group_by_environment(self.services.values())
         self.nodes = {each.node: each for each in self.status.nodes}
         self.deploys = {str(each.first): each for each in snapshot.changes}
         self.backups = backups_of(self.status)
