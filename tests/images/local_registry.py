@@ -43,14 +43,14 @@ class Registry:
         platform = {"architecture": architecture, "os": "linux"}
         dated = {"created": f"{created}T00:00:00Z"} if created else {}
         blob = json.dumps({**platform, **dated, "config": config, "rootfs": {"type": "layers"}}).encode()
-        described = _descriptor(blob, "config")
+        described = describe_blob(blob, "config")
         upload = self.send("POST", f"http://{self.address}/v2/{name}/blobs/uploads/")["Location"]
         self.send("PUT", f"{upload}&digest={described['digest']}", blob)
         return {**self._manifest(name, tag, "manifest", config=described, layers=[]), "platform": platform}
 
     def _manifest(self, name, tag, kind, **said):
         blob = json.dumps({"schemaVersion": 2, "mediaType": f"{OCI}.{kind}.v1+json", **said}).encode()
-        described = _descriptor(blob, kind)
+        described = describe_blob(blob, kind)
         self.send("PUT", f"http://{self.address}/v2/{name}/manifests/{tag}", blob, described["mediaType"])
         return described
 
@@ -61,7 +61,7 @@ class Registry:
             return answer.headers
 
 
-def _descriptor(blob, kind):
+def describe_blob(blob, kind):
     digest = f"sha256:{sha256(blob).hexdigest()}"
     return {"mediaType": f"{OCI}.{kind}.v1+json", "digest": digest, "size": len(blob)}
 

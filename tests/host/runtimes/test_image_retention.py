@@ -19,7 +19,7 @@ def release(tmp_path, monkeypatch):
 
     present = set()
     monkeypatch.setattr(images, "image_exists", present.__contains__)
-    monkeypatch.setattr(images, "download", lambda _root, name, *_: present.add(name))
+    monkeypatch.setattr(images, "download", lambda _root, name, *_, **__: present.add(name))
     monkeypatch.setattr(images, "run", lambda *command: present.remove(command[-1]))
     with RootDir(tmp_path) as root:
         yield switch_to

@@ -1,0 +1,89 @@
+#!/bin/sh
+# Delete the images that the mesh does not need and that were not pushed recently.
+#
+# Images are kept by digest, because the push login can move any tag. The registry's API cannot list untagged
+# images, so this script unlinks manifests in the storage, and leaves their layers to the garbage collector.
+set -eu
+keep_days=$1 daily=$2 weekly=$3 monthly=$4
+data=/var/lib/registry
+store=$data/docker/registry/v2
+export LC_ALL=C
+
+# Print the digests in the given files, without their algorithm.
+print_digests() {
+    grep -ohE '[0-9a-f]{64}' "$@" || [ $? = 1 ]
+}
+
+# Keep the last list of backed-up images of each day, week or month, as backups keep their last restore point.
+save_list() {
+    folder=$data/backed-up/$1 format=$2 count=$3
+    mkdir -p "$folder"
+    # A period's last restore point may be newer than its last clean-up.
+    cat /opt/mesh/backed-up >> "$folder/$(date -d "@$(($(date +%s) - 86400))" "+$format")"
+    cat /opt/mesh/backed-up > "$folder/$(date "+$format")"
+    find "$folder" -type f | sort -r | tail -n "+$((count + 2))" | xargs rm -f
+}
+
+# Until its manifest arrives, the layers of a push look like garbage.
+is_push_active() {
+    [ -n "$(find "$store/repositories" -type f -mmin -5)" ]
+}
+
+find_manifests() {
+    find "$store/repositories" -type f -path '*/_manifests/revisions/sha256/*/link' "$@"
+}
+
+[ -d "$store/repositories" ] && [ -d "$store/blobs" ] || exit 0
+cd "$(mktemp -d -p /dev/shm)"
+
+# See serve.sh for the locks.
+exec 8> "$data/run/cleaning" 9> "$data/run/writing"
+while :; do
+    if ! is_push_active; then
+        flock 8
+        flock 9
+        is_push_active || break
+        flock -u 9
+        flock -u 8
+    fi
+    echo 'waiting for five minutes without a push'
+    sleep 60
+done
+
+find_manifests > manifests
+find_manifests -mtime "-$keep_days" > recent
+print_digests manifests > stored
+sort -u -o stored stored
+print_digests /opt/mesh/deployed recent > found
+[ ! -d "$data/backed-up" ] || print_digests -r "$data/backed-up" >> found
+
+# An index needs the manifests that it lists, which may be indexes too.
+: > kept
+while [ -s found ]; do
+    sort -u -o found found
+    comm -12 found stored > present
+    comm -23 present kept > added
+    sort -o kept kept added
+    while read -r digest; do
+        manifest=$store/blobs/sha256/$(printf %.2s "$digest")/$digest/data
+        [ ! -e "$manifest" ] || print_digests "$manifest"
+    done < added > found
+done
+comm -23 stored kept > expired
+
+# Tags go first, so that an interruption leaves none without its image.
+find "$store/repositories" -type f -path '*/_manifests/tags/*/current/link' > tags
+find "$store/repositories" -type f -path '*/_manifests/tags/*/index/sha256/*/link' > former-tags
+awk '
+    FILENAME == "expired" { expired["sha256:" $0]; next }
+    { link = $0; digest = ""; getline digest < link; close(link) }
+    digest in expired { sub("(/current)?/link$", ""); print }
+' expired tags former-tags manifests > folders
+xargs rm -rf < folders
+registry garbage-collect /etc/distribution/writer.yml > /dev/null
+echo "deleted $(wc -l < expired) manifests and kept $(wc -l < kept)"
+
+# Last, because a full disk has no room for the lists before the deletion.
+save_list daily %F "$daily"
+save_list weekly %G-%V "$weekly"
+save_list monthly %Y-%m "$monthly"

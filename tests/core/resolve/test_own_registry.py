@@ -1,0 +1,88 @@
+"""A registry in the mesh: the nodes' login, and the images that it must keep."""
+
+import pytest
+
+from gitmesh.core.declare.inputs import affected_nodes, digest_inputs
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.resolve.kept_images import PREVIOUS_IMAGES
+from tests.core.commit_sequence import MESH, declared, resolve_next
+from tests.template import bundled_module
+
+HOST, ID, MODULE = "registry.example.org", "registry@sparta", "modules/registry/module.yaml"
+SHOP, STAGING = "assignments/athens/shop.yaml", "assignments/athens/staging.yaml"
+
+
+def digest(number):
+    return f"sha256:{number:064}"
+
+
+def files(release=1):
+    return {
+        **{path: blob.decode() for path, blob in bundled_module("registry").items()},
+        "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, V0_4),
+        "assignments/sparta/registry.yaml": f"values: {{web.name: {HOST}}}\n",
+        "modules/shop/module.yaml": "module: shop\n"
+        f"containers: {{web: {{image: '{HOST}/shop:v@{digest(release)}'}}}}\n",
+        SHOP: "{}\n",
+    }
+
+
+def deploy(record, *changes):
+    resolution, codes = resolve_next(record, *changes)
+    assert not codes
+    return resolution
+
+
+def kept(resolution):
+    job = declared(resolution, "sparta").assignments[ID].jobs["clean"]
+    return job.spec.files["/opt/mesh/deployed"].tree["digests"]
+
+
+def test_pulling_nodes_and_the_vault_get_only_the_read_login():
+    resolution = deploy(EMPTY, files(), {"nodes/idle.yaml": "address: 10.7.0.99\n"})
+    (port,) = declared(resolution, "sparta").assignments[ID].containers["gateway"].publish
+    for node in ("athens", "delphi"):
+        declaration = declared(resolution, node)
+        assert declaration.registries[HOST].addresses == (f"{port.address}:{port.port}",)
+        assert [each for each in declaration.secrets if each.startswith(ID)] == [f"{ID}.node"]
+    assert not declared(resolution, "idle").secrets
+
+
+def test_releases_change_only_the_list_of_kept_images():
+    first = last = deploy(EMPTY, files(0))
+    releases = range(1, PREVIOUS_IMAGES + 2)
+    for number in releases:
+        last = deploy(last.record, files(number))
+    assert kept(last) == [digest(each) for each in releases]
+    before, after = (declared(each, "sparta").assignments[ID] for each in (first, last))
+    assert before.containers == after.containers
+
+
+def test_image_of_a_stopped_instance_stays_until_it_is_unassigned():
+    staging = f"{{module: shop, environment: staging, stopped: true, images: {{web: 'v@{digest(2)}'}}}}\n"
+    both = deploy(EMPTY, files(), {STAGING: staging})
+    assert kept(both) == [digest(1), digest(2)]
+    assert kept(deploy(both.record, files())) == [digest(1)]
+
+
+def test_new_port_affects_the_nodes_that_pull():
+    alone = {"nodes/idle.yaml": "address: 10.7.0.99\n", "assignments/idle/shop.yaml": "{}\n"}
+    old = deploy(EMPTY, files(), alone)
+    placed = {MODULE: files()[MODULE].replace("listens: 5000", "listens: 5000, number: 5000")}
+    new = deploy(old.record, files(), alone, placed)
+    assert "idle" in affected_nodes(digest_inputs(old), digest_inputs(new))
+
+
+@pytest.mark.parametrize(
+    ("path", "old", "new", "code"),
+    [
+        ("mesh.yaml", V0_4, V0_3, Code.RELEASE_NEEDED),
+        (MODULE, "node:", "other:", Code.SCHEMA),
+        (MODULE, "docker.io", HOST, Code.CYCLE),
+    ],
+)
+def test_unusable_registry_is_refused(path, old, new, code):
+    portable = files() | {MODULE: files()[MODULE].replace("keep-capabilities", "#")}
+    assert resolve_next(EMPTY, portable, {path: portable[path].replace(old, new)})[1] == {code}

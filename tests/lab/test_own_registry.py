@@ -1,0 +1,108 @@
+"""One server runs an application from its own registry, is recovered, and is then replaced.
+
+The servers can neither resolve the registry's name nor verify its certificate. The tests run in order.
+"""
+
+import json
+import re
+import shutil
+
+import pytest
+
+from gitmesh.host.pull.image_check import STATE_FILE
+from tests.apps.scenarios.registry import AGE_IMAGES
+from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.image import Image
+from tests.lab.registry import push_image
+from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, password_in, run_on_laptop
+from tests.lab.test_recover import RECOVER
+from tests.lab.test_replace_server import KEYS
+from tests.real import PROJECT
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+HOST, SPARE = "registry.example.org", "thebes"
+REGISTRY = Image(
+    programs=["/usr/bin/docker-registry", "/usr/bin/flock", "/usr/bin/comm"],
+    files={"usr/bin/registry": '#!/bin/sh\nexec docker-registry "$@"\n'},
+)
+SHOP = f"""\
+module: shop
+requires:
+  data: {{host: directory, owner: '0:0', mode: '0700'}}
+containers:
+  shop:
+    image: {HOST}/shop:1
+    command: [sh, -c, 'cat /version >> /data/versions; trap exit TERM; sleep 9999 & wait']
+    mounts: {{/data: data}}
+"""
+
+
+def run(booted, line):
+    return run_on_laptop(booted, f"cd example && {line}").said
+
+
+def started_versions(machine):
+    return machine.shell("podman exec example.shop.shop cat /data/versions")
+
+
+@pytest.fixture(scope="module")
+def booted(tmp_path_factory):
+    with backup_site(tmp_path_factory.mktemp("lab") / "machines", [SPARE]) as booted:
+        home = booted[LAPTOP].home
+        module = (
+            shutil.copytree(PROJECT / "catalogue/modules/registry", home / "modules/registry") / "module.yaml"
+        )
+        images = {
+            "registry": push_image(booted.network.enclosure, home, "library/registry:3.1.2", REGISTRY),
+            "caddy": re.findall(r"image: (\S+)", (home / "modules/caddy/module.yaml").read_text())[0],
+        }
+        module.write_text(
+            re.sub(r"docker.io/library/(\w+)\S+", lambda found: images[found[1]], module.read_text())
+        )
+        run_on_laptop(booted, f"echo {booted.addresses[SERVER]} {HOST} >> /etc/hosts")
+        run_on_laptop(booted, f"{START} --isolation enforce --yes")
+        password = password_in(run(booted, "gitmesh add registry --yes"))
+        for tag in "123":
+            Image(files={"version": tag}).write(home / tag)
+            run(booted, f"skopeo copy --dest-creds push:{password} dir:../{tag} docker://{HOST}/shop:{tag}")
+        (home / "example/modules/shop").mkdir()
+        (home / "example/modules/shop/module.yaml").write_text(SHOP)
+        run(booted, "gitmesh image set shop 1 && gitmesh add shop --yes")
+        yield booted
+
+
+def test_release_after_a_rotation_does_not_restart_the_registry(booted):
+    run(booted, f"gitmesh rotate registry@{SERVER}.node --sync")
+    containers = "podman inspect -f '{{.State.StartedAt}}' example.registry.registry example.registry.gateway"
+    before = booted[SERVER].shell(containers)
+    run(booted, "gitmesh image set shop 2 --sync")
+    assert started_versions(booted[SERVER]) == "12"
+    assert booted[SERVER].shell(containers) == before
+
+
+def test_image_check_finds_the_newer_tag(booted):
+    state = json.loads(booted[SERVER].shell(f"gitmesh pull --check-images && cat /{STATE_FILE}"))
+    (finding,) = (each for each in state["findings"] if each["module"] == "shop")
+    assert "3" in finding.values()
+
+
+def test_reader_cannot_push_and_clean_up_keeps_the_previous_image(booted):
+    login = f"read:$(gitmesh reveal registry@{SERVER}.read --now --stdout)"
+    run(booted, f"! skopeo copy --dest-creds {login} dir:../3 docker://{HOST}/shop:4")
+    booted[SERVER].shell(f"podman exec example.registry.registry {AGE_IMAGES}")
+    booted[SERVER].shell("systemctl start example.registry.clean.job")
+    listed = run(booted, f"skopeo list-tags --creds {login} docker://{HOST}/shop")
+    assert sorted(json.loads(listed)["Tags"]) == ["1", "2"]
+
+
+def test_recovery_restores_the_registry_first(booted):
+    run(booted, f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} && gitmesh backup run")
+    booted[SERVER].cut_power()
+    run_on_laptop(booted, "rm -rf example && " + RECOVER.replace(f"--lost {SECOND}", ""))
+    assert started_versions(booted[SPARE]) == "122"
+
+
+def test_application_moves_together_with_the_registry(booted):
+    run(booted, f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]} --yes")
+    run(booted, f"gitmesh node remove {SERVER} --to {SECOND} {KEYS} --yes --dns-changed")
+    assert started_versions(booted[SECOND]) == "1222"
