@@ -21,7 +21,8 @@ _COMMON = """GET:/user GET,POST:/user/keys POST:/user/repos POST:/orgs/*/repos G
 OPERATIONS = {
     "github": f"""{_COMMON} GET:/meta GET:/users/* PUT:/orgs/*/teams/*R GET:R/invitations GET,POST:R/rulesets
         GET,PUT,DELETE:R/rulesets/* GET,PUT:R/actions/permissions GET:R/actions/runs/*/artifacts
-        GET:R/actions/artifacts/*/*""",
+        GET:R/actions/artifacts/*/* GET,PUT:R/contents/* GET:R/collaborators/*/permission GET,POST:R/issues
+        PATCH:R/issues/* GET:R/pulls/*""",
     "forgejo": f"""{_COMMON} GET:/orgs/* PUT:R/teams/* GET,POST:R/branch_protections
         PATCH:R/branch_protections/*""",
     "gitlab": """GET:/version GET:/namespaces/* POST:/projects GET,PUT:R GET,POST:R/deploy_keys

@@ -6,6 +6,7 @@ The default methods use the parts of GitHub's API that Gitea and Forgejo copy.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, ClassVar, Literal, Self
@@ -71,6 +72,7 @@ class Forge(ABC):
     """What the operator must do so that registered deploy keys keep working."""
     page_size_key: ClassVar[str] = "per_page"
     keys_path: ClassVar[str] = "/keys"
+    create_file_method: ClassVar[str] = "PUT"
 
     def __init__(self, url: str, token: str) -> None:
         self.url = url
@@ -117,8 +119,8 @@ class Forge(ABC):
     def plan_ci(self, enabled: bool) -> ForgePlan: ...
 
     @abstractmethod
-    def plan_main_protection(self, check: str) -> ForgePlan:
-        """Allow changes to main only through up-to-date pull requests that pass `check`."""
+    def plan_main_protection(self, check: str, pusher: str | None) -> ForgePlan:
+        """Require up-to-date pull requests that pass `check` from everyone but the account `pusher`."""
 
     @abstractmethod
     def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:
@@ -127,6 +129,21 @@ class Forge(ABC):
     @abstractmethod
     def plan_readers(self, origin: Self) -> ForgePlan:
         """Grant read access to the users and teams of `origin`."""
+
+    def plan_file(self, path: str, content: bytes) -> ForgePlan:
+        """Plan to commit a file to the default branch, unless it already has this content."""
+        found = self.api.find(f"{self.path}/contents/{path}")
+        if found and b64decode(found["content"]) == content:
+            return
+        body = {"message": f"Write {path}", "content": b64encode(content).decode()}
+        if found:
+            body["sha"] = found["sha"]
+        method = "PUT" if found else self.create_file_method
+        yield self.plan_call("files", f"commit {path}", (method, f"/contents/{path}"), body)
+
+    def is_writable_by(self, account: str) -> bool:
+        found = self.api.find(f"{self.path}/collaborators/{account}/permission")
+        return bool(found) and found["permission"] in ("write", "admin", "owner")
 
     def deploy_keys(self) -> dict[int, DeployKey]:
         return {

@@ -17,6 +17,7 @@ class Gitea(Forge):
     scopes = "write access to repository, organization and user"
     job_user = "gitea-actions"
     page_size_key = "limit"
+    create_file_method = "POST"
     admin_option: ClassVar[str] = "block_admin_merge_override"
 
     @property
@@ -26,18 +27,25 @@ class Gitea(Forge):
     def plan_ci(self, enabled: bool) -> ForgePlan:
         return self.plan_values("ci", describe_ci(enabled), ("PATCH", ""), {"has_actions": enabled})
 
-    def plan_main_protection(self, check: str) -> ForgePlan:
+    def plan_main_protection(self, check: str, pusher: str | None) -> ForgePlan:
         yield from self.plan_values(
             "default-branch", "make main the default branch", ("PATCH", ""), {"default_branch": "main"}
         )
         rule = self._find_rule("main")
         checks = rule.get("status_check_contexts") or []
         wanted = {
-            "enable_push": False,
+            "enable_push": bool(pusher),
             "enable_status_check": True,
             "status_check_contexts": checks if check in checks else [*checks, check],
             "block_on_outdated_branch": True,
         }
+        if pusher:
+            wanted |= {
+                "enable_push_whitelist": True,
+                "push_whitelist_usernames": [pusher],
+                "push_whitelist_teams": [],
+                "push_whitelist_deploy_keys": False,
+            }
         if rule and self.admin_option not in rule:
             yield self.lacks("admin-merge", "this version lets administrators merge despite a failed check")
         else:

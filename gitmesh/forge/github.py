@@ -36,7 +36,7 @@ def is_github_cloud(host: str) -> bool:
 class GitHub(Forge):
     kind = "github"
     token_page = "/settings/tokens"  # noqa: S105 - not a secret
-    scopes = "the scopes repo and read:org (and write:public_key for --ssh-key)"
+    scopes = "the scopes repo and read:org (and write:public_key for --ssh-key, workflow for previews)"
     job_user = "github-actions[bot]"
     key_notice = (
         "keep this token: if it is deleted or revoked, GitHub also deletes the nodes' deploy keys; "
@@ -53,7 +53,7 @@ class GitHub(Forge):
             "ci", describe_ci(enabled), ("PUT", "/actions/permissions"), {"enabled": enabled}
         )
 
-    def plan_main_protection(self, check: str) -> ForgePlan:
+    def plan_main_protection(self, check: str, pusher: str | None) -> ForgePlan:
         yield from self.plan_values(
             "default-branch", "make main the default branch", ("PATCH", ""), {"default_branch": "main"}
         )
@@ -61,7 +61,13 @@ class GitHub(Forge):
             yield self.lacks("plan", "branches of a private repository can be protected only on a paid plan")
         checks = {"strict_required_status_checks_policy": True, _CHECKS: [{"context": check}]}
         rules = {**_KEEP_HISTORY, "pull_request": _NO_REVIEW_REQUIRED, _CHECKS: checks}
-        yield from self._plan_ruleset("main", "unchecked changes", rules, [])
+        bypass = []
+        if pusher:
+            account = self.api.request("GET", f"/users/{pusher}")
+            bypass.append({"actor_id": account["id"], "actor_type": "User", "bypass_mode": "always"})
+            # A bypass covers a whole ruleset, so the history rules need their own.
+            yield from self._plan_ruleset("main", "force pushes and deletion", _KEEP_HISTORY, [])
+        yield from self._plan_ruleset("main", "unchecked changes", rules, bypass)
 
     def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:
         # A bypass covers a whole ruleset, and the controller must not bypass the history rules.

@@ -68,8 +68,10 @@ class GitLab(Forge):
                 "ci", describe_ci(enabled), ("PUT", ""), {"builds_access_level": accepted[0]}
             )
 
-    def plan_main_protection(self, check: str) -> ForgePlan:
+    def plan_main_protection(self, check: str, pusher: str | None) -> ForgePlan:
         """Require the whole pipeline, because GitLab cannot require a single job."""
+        if pusher:
+            raise ValueError("previews from CI are not supported on GitLab")
         wanted = {
             "default_branch": "main",
             "only_allow_merge_if_pipeline_succeeds": True,

@@ -20,14 +20,16 @@ def plan_repositories(origin: Forge, mailbox: Forge) -> ForgePlan:
     if origin.url.startswith("http://"):
         yield origin.lacks("tls", "the URL uses http, so tokens are sent unencrypted")
     for forge in (origin, mailbox):
-        repository = forge.repository()
-        forge.awaits_creation = repository is None
-        if repository is None:
-            yield ForgeChange(forge.full_name, "repository", "create the repository", partial(_create, forge))
-        elif not repository.private:
-            yield forge.lacks(
-                "private", "the repository is not private, so others can read the mesh's layout"
-            )
+        yield from plan_creation(forge)
+
+
+def plan_creation(forge: Forge) -> ForgePlan:
+    repository = forge.repository()
+    forge.awaits_creation = repository is None
+    if repository is None:
+        yield ForgeChange(forge.full_name, "repository", "create the repository", partial(_create, forge))
+    elif not repository.private:
+        yield forge.lacks("private", "the repository is not private, so others can read the mesh's layout")
 
 
 def plan_access(origin: Forge, mailbox: Forge) -> ForgePlan:
@@ -41,9 +43,11 @@ def plan_access(origin: Forge, mailbox: Forge) -> ForgePlan:
     )
 
 
-def plan_protection(origin: Forge, check: str, deploy_branch: str, keys_only: bool = True) -> ForgePlan:
+def plan_protection(
+    origin: Forge, check: str, deploy_branch: str, keys_only: bool = True, pusher: str | None = None
+) -> ForgePlan:
     """Plan the rules of both branches, after their first push. Unset `keys_only` if CI deploys."""
-    yield from origin.plan_main_protection(check)
+    yield from origin.plan_main_protection(check, pusher)
     yield from origin.plan_deploy_protection(deploy_branch, keys_only)
 
 

@@ -6,7 +6,18 @@ import os
 from pathlib import Path
 
 from gitmesh.app.ci.files import ci_files
-from tests.world import World, git
+from tests.world import ASSIGNMENTS, World, git
+
+_SHOP = """\
+module: shop
+requires:
+  web: {module: route, upstream: '${http:address}'}
+  http: {host: port, listens: 8000}
+containers:
+  web:
+    image: IMAGE
+    publish: [http]
+"""
 
 
 def mesh_with_ci(folder: Path, kind: str, *, deploy: bool = False) -> World:
@@ -50,3 +61,14 @@ def assert_plans_the_merge(plan: str) -> None:
 def hard_code_a_domain(world: World) -> None:
     """Make a change that passes `check` but not the lint."""
     world.edit("modules/gitea/module.yaml", ["containers", "gitea", "env", "PROXY_HOST"], "proxy.example.com")
+
+
+def add_staging_service(world: World, registry: str = "registry.example.org") -> None:
+    """Push the staging service `shop`, and let CI request two previews of it."""
+    world.write("modules/shop/module.yaml", _SHOP.replace("IMAGE", f"{registry}/shop:v0@sha256:{64 * 'a'}"))
+    world.write(
+        "assignments/athens/shop.yaml", "environment: staging\nvalues: {web.name: shop.example.org}\n"
+    )
+    world.write("assignments/delphi/caddy.yaml", ASSIGNMENTS["delphi/caddy"] + "shared: true\n")
+    world.edit("mesh.yaml", ["previews"], {"limit": 2, "ci": {"account": "mesh-bot", "services": ["shop"]}})
+    world.commit_push()

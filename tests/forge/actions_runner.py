@@ -1,11 +1,12 @@
 """A stand-in for act_runner that executes the `run` steps of a real Gitea's jobs on this machine.
 
-Actions, conditions and expressions other than context look-ups are not supported, and raise an error.
+It supports context look-ups, comparisons and `always()`. Actions and other expressions raise an error.
 """
 
 from __future__ import annotations
 
 import base64
+import json
 import os
 import re
 import subprocess
@@ -44,21 +45,28 @@ class ActionsRunner:
         folder.mkdir(parents=True, exist_ok=True)
         self._headers: dict[str, str] = {}
         token = server.api("POST", "/admin/actions/runners/registration-token")["token"]
-        runner = self._call("Register", name="test", token=token, labels=["ubuntu-latest", "docker"])[
-            "runner"
-        ]
+        labels = ["ubuntu-latest", "docker", "gitmesh-previews"]
+        runner = self._call("Register", name="test", token=token, labels=labels)["runner"]
         self._headers = {"x-runner-uuid": runner["uuid"], "x-runner-token": runner["token"]}
 
     def run_next(self, event: str | None = None) -> JobRun:
         """Wait for a job, run it and report its result. If `event` is given, cancel other jobs."""
+        return self.run(self.take(event))
+
+    def take(self, event: str | None = None) -> Any:
+        """Wait for a job as `run_next` does, and return it for `run`."""
         task = wait_for(lambda: self._call("FetchTask").get("task"))
         if event not in (None, task["context"]["event_name"]):
             self._finish(task, "RESULT_CANCELLED")
-            return self.run_next(event)
+            return self.take(event)
+        return task
+
+    def run(self, task: Any) -> JobRun:
         workflow = YAML(typ="safe").load(base64.b64decode(task["workflowPayload"]))
         [(name, job)] = workflow["jobs"].items()
         contexts = {"github": task["context"], "secrets": task.get("secrets", {})}
-        passed, log = self._run_steps(job["steps"], workflow.get("env", {}) | job.get("env", {}), contexts)
+        steps = job["steps"] if _holds(job.get("if"), contexts) else []
+        passed, log = self._run_steps(steps, workflow.get("env", {}) | job.get("env", {}), contexts)
         self._finish(task, "RESULT_SUCCESS" if passed else "RESULT_FAILURE")
         return JobRun(name, task["context"]["event_name"], passed, log, contexts["secrets"])
 
@@ -70,11 +78,14 @@ class ActionsRunner:
         base = {f"GITHUB_{name.upper()}": contexts["github"][name] for name in names}
         base |= {"HOME": temporary, "RUNNER_TEMP": temporary, "GITHUB_PATH": str(added_paths)}
         base |= {"CI": "true", "PATH": os.environ["PATH"], **self._env}
-        log = ""
+        base["GITHUB_EVENT_PATH"] = f"{temporary}/event.json"
+        Path(base["GITHUB_EVENT_PATH"]).write_text(json.dumps(contexts["github"]["event"]))
+        passed, log = True, ""
         for step in steps:
-            assert step.keys() <= {"name", "run", "env"}, f"unsupported step: {step}"
-            if step.get("name") in self._skip:
+            is_due = step.get("if") == "always()" or (passed and _holds(step.get("if"), contexts))
+            if step.get("name") in self._skip or not is_due:
                 continue
+            assert step.keys() <= {"name", "run", "env", "if"}, f"unsupported step: {step}"
             env = base | {
                 key: _expand(str(each), contexts) for key, each in (job_env | step.get("env", {})).items()
             }
@@ -84,15 +95,25 @@ class ActionsRunner:
                 command, cwd=workspace, env=env, capture_output=True, text=True, check=False
             )
             log += done.stdout + done.stderr
-            if done.returncode:
-                return False, log
-        return True, log
+            passed &= done.returncode == 0
+        return passed, log
 
     def _finish(self, task: Any, result: str) -> None:
         self._call("UpdateTask", state={"id": task["id"], "result": result})
 
     def _call(self, method: str, **body: object) -> Any:
         return self._server.post(f"/api/actions/runner.v1.RunnerService/{method}", body, self._headers)
+
+
+def _holds(condition: str | None, contexts: Any) -> bool:
+    def evaluate(term: str) -> str:
+        return term.strip("'") if term.startswith("'") else _expand("${{" + term + "}}", contexts)
+
+    for comparison in condition.split("&&") if condition else ():
+        left, operator, right = comparison.split()
+        if (evaluate(left) == evaluate(right)) != {"==": True, "!=": False}[operator]:
+            return False
+    return True
 
 
 def _expand(text: str, contexts: Any) -> str:

@@ -25,6 +25,7 @@ def violations(kind: str, requests: Iterable[Request]) -> Iterator[str]:
     operations = json.loads((file if file.exists() else shared(f"api-descriptions/{file.name}")).read_text())
     for method, target, body in requests:
         path, _, query = target.partition("?")
+        path = re.sub(r"/contents/.+", "/contents/PATH", path)  # this parameter may contain slashes
         if kind == "gitlab" and re.fullmatch(_MISSING_FROM_GITLAB_DESCRIPTION, path):
             continue
         name = next(

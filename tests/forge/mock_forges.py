@@ -108,6 +108,9 @@ class MockGitHub(MockForge):
                 return super().write(
                     "POST", f"{repository}/invitations", {"invitee": {"login": name}, **body}
                 )
+            case "PUT", "repos", _, _, "contents", *_:
+                self.objects[path] = {**body, "sha": str(next(self._ids))}
+                return self.objects[path]
             case "PUT", "orgs", _, "teams", team, "repos", owner, name:
                 return super().write("POST", f"/repos/{owner}/{name}/teams", {"slug": team, **body})
             case "POST", *_, "keys":

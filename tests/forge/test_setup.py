@@ -87,7 +87,11 @@ class Operator:
 
 @pytest.fixture
 def operator(gitea: GiteaServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Operator:
-    """An undeployed mesh in a local repository, and a token. The operator's ssh uses a key of its own."""
+    return create_operator(gitea, tmp_path, monkeypatch)
+
+
+def create_operator(gitea: GiteaServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Operator:
+    """Create an undeployed local mesh and a token. The operator's ssh uses a key of its own."""
     world = World.begin(tmp_path, int(time.time()), enrolled=())
     for name in ("athens/gitea", "sparta/postgres", "delphi/caddy"):
         (world.mesh / f"assignments/{name}.yaml").unlink()

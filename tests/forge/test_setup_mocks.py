@@ -13,11 +13,14 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.app.nodes.waker import START_DEPLOY, Waker
 from gitmesh.deploy.standby import CI, ROLE_VARIABLE, STANDBY
 from gitmesh.trust.documents import MOVED_REF
+from tests.ci.changes import add_staging_service
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
+from tests.forge.gitea_server import generate_key
 from tests.forge.mock_forges import TOKEN, MockForge, MockGitHub
 from tests.world import World, git
 
@@ -272,3 +275,39 @@ def test_forge_inside_the_mesh_gets_a_warning(
     for host, warns in (("code", True), ("other", False)):
         done = set_up(site, 0, f"http://{host}.example.org:{mock.server_port}/acme/mesh", "--dry-run")
         assert ("gitea@athens" in done.stderr) is warns
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("change", ["removed", "production", "public", "no access", "operators"])
+def test_preview_account_bypasses_main_only_while_that_is_safe(
+    site: World, mock: MockForge, change: str
+) -> None:
+    def bypassing() -> list[list[int]]:
+        rulesets = [each for each in mock.objects["/repos/acme/mesh/rulesets"] if ": main:" in each["name"]]
+        return [[actor["actor_id"] for actor in each["bypass_actors"]] for each in rulesets]
+
+    add_staging_service(site)
+    git(site.mesh, "remote", "remove", "origin")
+    access = mock.objects["/repos/acme/mesh/collaborators/mesh-bot/permission"] = {"permission": "write"}
+    mock.objects["/users/mesh-bot"] = {"id": 77}
+    set_up(site, 0, f"{mock.url}/acme/mesh", "--forge=github")
+    assert bypassing() == [[], [77]]
+    assert json.loads(set_up(site, 0).stdout)["changes"] == []
+
+    match change:
+        case "removed":
+            site.edit("mesh.yaml", ["previews"], {"limit": 2})
+        case "production":
+            site.edit("mesh.yaml", ["previews", "ci", "services"], ["gitea"])
+        case "public":
+            mock.objects["/repos/acme/mesh-preview-requests"]["private"] = False
+        case "no access":
+            access["permission"] = "read"
+        case "operators":
+            generate_key(site.folder / "operator")
+            keys = ("--add", site.folder / "operator.pub", "--key", site.root("delphi") / ROOT_KEY)
+            done = gitmesh("trust", "approvers", *keys, "--yes", "--repo", site.mesh)
+            assert done.exit_code == 0, done.output
+    site.commit_push()
+    set_up(site, 0 if change == "removed" else 3)
+    assert bypassing() == [[], []]

@@ -53,7 +53,7 @@ def ci_files(kind: str, *, deploy: bool = False) -> CiFiles:
         return CiFiles({}, "")
     templates = {f".{kind}/check.sh": "check.sh"} | _CHECK_TEMPLATES[kind]
     templates |= _DEPLOY_TEMPLATES[kind] if deploy else {}
-    files = {path: _render_template(name, kind) for path, name in templates.items()}
+    files = {path: render_template(name, kind) for path, name in templates.items()}
     files |= _pinned_version(kind)
     return CiFiles(files, "check / check (pull_request)" if kind in ("gitea", "forgejo") else "check")
 
@@ -85,8 +85,11 @@ def _pinned_version(kind: str) -> dict[str, bytes]:
     return {wheel_path: wheel, f".{kind}/requirements.txt": heading + build_requirements(wheel_path, wheel)}
 
 
-def _render_template(name: str, kind: str) -> bytes:
+def render_template(name: str, kind: str, **values: str) -> bytes:
+    """Return a template in which each `__KEY__` is replaced by its value."""
     # These are the runners' default labels. Forgejo's default image cannot create a virtual environment.
     runner = f"docker\n    container:\n      image: {_IMAGE}" if kind == "forgejo" else "ubuntu-latest"
     text = (TEMPLATES / name).read_text()
-    return text.replace("__KIND__", kind).replace("__RUNNER__", runner).replace("__IMAGE__", _IMAGE).encode()
+    for key, value in {"kind": kind, "runner": runner, "image": _IMAGE, **values}.items():
+        text = text.replace(f"__{key.upper()}__", value)
+    return text.encode()

@@ -22,6 +22,12 @@ from gitmesh.app.forge_setup.mesh_files import (
     yields_to_ci,
 )
 from gitmesh.app.forge_setup.node_progress import PREVIOUS_MAILBOX, NodeProgress, fetch_progress, first_steps
+from gitmesh.app.forge_setup.preview_requests import (
+    find_preview_obstacle,
+    manual_preview_steps,
+    plan_preview_requests,
+    requests_repository,
+)
 from gitmesh.app.forge_setup.ssh_access import (
     check_deploy_keys,
     is_same_repository,
@@ -169,8 +175,19 @@ class _Setup(Struct):
         if old:
             self._move(old, origin, mailbox, is_frozen=bool(moved_to))
         keys_only = bool(controller) and not self._deploys_from_ci(after, source)
-        self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only))
+        previews = after.mesh.previews.ci
+        obstacle = find_preview_obstacle(after, self.origin, previews) if previews else None
+        pusher = previews.account if previews and not obstacle else None
+        self._apply(plan_protection(self.origin, ci.check, after.mesh.branch, keys_only, pusher))
         self._await_nodes(after, ready, controller)
+        # Previews come last, so that they never hold up the protection of main or the nodes' keys.
+        if obstacle:
+            raise RefusedError(f"previews from CI cannot be enabled: {obstacle}")
+        if previews:
+            self._apply(plan_preview_requests(after.mesh, self.origin, previews))
+            requests = requests_repository(self.origin)
+            if any(each.repository == requests.full_name for each in self.result.changes):
+                self.result.notes += manual_preview_steps(requests, previews)
 
     def _check_mesh(self, source: str | None, old: str | None) -> tuple[Checkout, str]:
         """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""

@@ -62,7 +62,8 @@ def setup(
     """Move the mesh to a forge and require pull requests.
 
     Creates the repository at the web address URL and a mailbox beside it, commits the CI files, registers
-    the nodes' keys and protects the branches. Running nodes switch without restarting any service.
+    the nodes' keys and protects the branches. Running nodes switch without restarting any service. If
+    mesh.yaml has `previews.ci`, also creates the repository in which applications' CI requests previews.
 
     The token comes from GITMESH_FORGE_TOKEN, the forge's usual variable, or gh, glab or tea. It is not
     stored.

@@ -1,0 +1,85 @@
+"""The repository through which applications' CI requests previews without any access to the mesh."""
+
+from __future__ import annotations
+
+from gitmesh.app.ci.files import render_template
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.declaration import qualify_image
+from gitmesh.core.model.mesh import PRODUCTION, Mesh
+from gitmesh.core.model.preview import PreviewCi
+from gitmesh.forge.base import Forge, ForgePlan
+from gitmesh.forge.settings import plan_creation
+from gitmesh.trust.anchor import root_chain
+from gitmesh.trust.root import merge_approves
+
+APPLICATION_WORKFLOW = "application-workflow.yml"
+_GUIDE = "docs/how-to/preview-ci.md"
+_RUNNERS = {"github": "ubuntu-latest", "gitea": "gitmesh-previews"}
+"""Labels by forge. On a shared Gitea runner, a job that builds images could read the other jobs' secrets."""
+
+
+def requests_repository(origin: Forge) -> Forge:
+    return origin.sibling(f"{origin.name}-preview-requests")
+
+
+def find_preview_obstacle(checkout: Checkout, origin: Forge, ci: PreviewCi) -> str | None:
+    """Return why CI cannot safely deploy previews to this mesh, and the fix."""
+    separate = f"remove `previews.ci` from mesh.yaml, and use a separate preview mesh ({_GUIDE})"
+    if origin.kind not in _RUNNERS:
+        return f"only on GitHub and Gitea can gitmesh limit a CI credential to previews\n{separate}"
+    if roots := root_chain(checkout.files):
+        root = roots[-1].root
+        if not any(merge_approves(root, key) for key in root.roles.deployer.keys):
+            return (
+                f"operators approve changes, and an approver's key in CI could change production\n{separate}"
+            )
+    for service in ci.services:
+        assignments = checkout.assignments_of(service)
+        if not assignments or any(each.environment == PRODUCTION or each.shared for each in assignments):
+            return (
+                f"{service} is not assigned, or serves production\n"
+                "list only staging instances under `previews.ci.services` in mesh.yaml"
+            )
+    requests = requests_repository(origin)
+    if (found := requests.repository()) and not found.private:
+        return f"anyone could request a preview\nmake {requests.url} private"
+    if not origin.is_writable_by(ci.account):
+        return f"{ci.account} cannot push\ngive that account write access to {origin.url}"
+    return None
+
+
+def plan_preview_requests(mesh: Mesh, origin: Forge, ci: PreviewCi) -> ForgePlan:
+    """Plan the repository, its workflow, and the workflow that applications copy."""
+    requests, kind = requests_repository(origin), origin.kind
+    yield from plan_creation(requests)
+    yield from requests.plan_ci(enabled=True)
+    workflow = render_template(
+        "preview-requests.yml",
+        kind,
+        runner=_RUNNERS[kind],
+        mesh=origin.full_name,
+        services=" ".join(ci.services),
+    )
+    yield from requests.plan_file(f".{kind}/workflows/preview.yml", workflow)
+    example = render_template(
+        "preview-application.yml",
+        kind,
+        service=ci.services[0],
+        image=_first_image_repository(mesh, ci.services[0]),
+        requests=f"{requests.api_url}{requests.path}/issues",
+    )
+    yield from requests.plan_file(APPLICATION_WORKFLOW, example)
+
+
+def manual_preview_steps(requests: Forge, ci: PreviewCi) -> list[str]:
+    steps = [f"store a token of {ci.account} as the Actions secret MESH_TOKEN of {requests.url}"]
+    if requests.kind == "gitea":
+        steps.append(f"register a runner with the label {_RUNNERS['gitea']} for only that repository")
+    return [*steps, f"copy its {APPLICATION_WORKFLOW} to the application's repository ({_GUIDE})"]
+
+
+def _first_image_repository(mesh: Mesh, service: str) -> str:
+    for container in mesh.modules[service].containers.values():
+        prefix, _, name = qualify_image(container.image).partition("@")[0].rpartition("/")
+        return f"{prefix}/{name.partition(':')[0]}"
+    return ""
