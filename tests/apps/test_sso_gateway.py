@@ -78,6 +78,19 @@ def test_token_with_every_scope_only_identifies_its_user(sso: ModuleProcesses) -
         assert application.get("/-/admin/users", **login).url.startswith(f"{URL}/user/login")
 
 
+def test_reload_registers_a_name_while_gitea_serves(sso: ModuleProcesses) -> None:
+    browser, route = sign_in(sso), f"{sso.folder}/provider/root/opt/mesh/routes/preview.json"
+    callback = "https://preview.test/.gitmesh/sign-in/callback"
+    request = {"client_id": "gitmesh-routes", "redirect_uri": callback, "response_type": "code"}
+    request |= {"code_challenge": "c" * 43, "code_challenge_method": "S256"}
+    for names, is_granted in (('["preview.test"]', True), ("[]", False)):
+        sso.enclosure.run("sh", "-c", 'echo "$1" > "$0"', route, f'{{"names": {names}}}')
+        reloaded = sso.exec("provider", *read_module("sso")["containers"]["provider"]["reload"]["command"])
+        assert reloaded.status == 0, reloaded.said
+        answer = browser.get("/login/oauth/authorize", params=request, allow_redirects=False)
+        assert answer.headers.get("Location", "").startswith(f"{callback}?code=") is is_granted
+
+
 def test_gitea_has_no_port_and_passes_its_health_check(sso: ModuleProcesses) -> None:
     listeners = sso.enclosure.run("ss", "--listening", "--tcp", "--processes").said
     assert sorted(re.findall(r'\(\("([^"]+)', listeners)) == ["caddy", "oauth2-proxy"]

@@ -154,8 +154,7 @@ def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
     """Return the causes that concern main or the goal, including providers that have not pulled."""
     overview = Overview.of(_without_unused_tunnels(status, goal.names) if goal.names else status)
     causes = [each for each in overview.causes if each.condition.reason not in BACKUP_REASONS]
-    unnamed = {id_ for id_ in status.previews if id_ not in goal.names and module_of(id_) not in goal.names}
-    causes = [each for each in causes if preview_of(each, status) not in unnamed]
+    causes = [each for each in causes if not _is_unrelated_preview(each, status, goal.names)]
     if goal.names:
         own = overview.about(goal.names)
         ids = {id_ for node in own.status.nodes for id_ in node.assignments}
@@ -167,6 +166,14 @@ def _relevant_causes(status: MeshStatus, goal: Goal) -> list[Cause]:
             if each in own.causes or each.condition.key in behind or MAIN in each.concerns
         ]
     return [each for each in causes if MAIN in each.concerns or not goal.ignores(each)]
+
+
+def _is_unrelated_preview(cause: Cause, status: MeshStatus, names: Collection[str]) -> bool:
+    """Return whether to skip a preview's cause. A sync without `names` sees it start, but lets it fail."""
+    preview = preview_of(cause, status)
+    if preview is None or preview in names or module_of(preview) in names:
+        return False
+    return bool(names) or cause.condition.severity is not Severity.WAITING
 
 
 def _without_unused_tunnels(status: MeshStatus, names: Collection[str]) -> MeshStatus:

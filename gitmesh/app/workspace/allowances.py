@@ -13,7 +13,11 @@ from gitmesh.repo.yaml.edit import UneditableError, drop, put
 def allow_last_removal(after: Checkout, id_: str) -> dict[str, bytes]:
     """Return the change that confirms the removal of `id_`, if it was its node's only deployed service."""
     node = node_of(id_)
-    deployed = [each for each in after.record.assignments if node_of(each) == node]
+    deployed = [
+        each
+        for each, entry in after.record.assignments.items()
+        if node_of(each) == node and not entry.disposable
+    ]
     if deployed != [id_]:
         return {}
     codes = {each.code for each in after.resolve()[1]}

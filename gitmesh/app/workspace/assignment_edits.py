@@ -30,6 +30,7 @@ from gitmesh.app.workspace.arguments import (
 )
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.close_previews import close_previews
 from gitmesh.app.workspace.connection_edits import is_connection_key, set_connections
 from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
@@ -73,11 +74,18 @@ def unassign_module(checkout: Checkout, assignment: Assignment) -> MeshEdit:
 
 def _removal_edit(checkout: Checkout, assignment: Assignment, changes: Changes) -> MeshEdit:
     id_ = assignment.id
+    if assignment.disposable:
+        return close_previews(checkout, [assignment])
     changes = {**changes, **rename_in_requests(checkout, {id_: None})}
     if consumers := _consumers(checkout, id_):
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
     notes = [f"{each} stops using `{name}`" for each, name in consumers]
     notes.append(f"the directories and databases of {id_} are kept until you run `gitmesh purge`")
+    services = checkout.mesh.assignments.values()
+    previews = [each for each in services if each.disposable and each.disposable.of == assignment.module]
+    if previews and len(checkout.assignments_of(assignment.module)) == 1:
+        closing = close_previews(checkout.with_files(changes), previews)
+        changes, notes = {**changes, **closing.changes}, [*notes, *closing.notes]
     if seats := ", ".join(f"`{each}`" for each in assignment.holds if each in DEPLOYING_SEATS):
         notes.append(f"warning: {id_} holds {seats}, which deployments need unless you have a replacement")
     return MeshEdit(checkout, changes, [], [*notes, *_deleted_volume_warnings(checkout.mesh, assignment)])

@@ -21,12 +21,20 @@ from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.app.workspace.pull_requests import PushedBranch, propose_commits
 from gitmesh.app.workspace.save_edits import COMMIT_AND_SYNC, WriteLog
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
 from gitmesh.core.model.refusal import Fix, Refusal
 from gitmesh.repo.git.tree import open_tree, unadded_files
 from gitmesh.trust.documents import MOVED_REF
 
 _PUSH_ATTEMPTS = 3
-_SERVICE_FOLDERS = ("assignments/", "spreads/", "values/", "modules/", "handed/")
+_SERVICE_FOLDERS = (
+    "assignments/",
+    "spreads/",
+    "values/",
+    "modules/",
+    "handed/",
+    f"purges.d/{PREVIEW_PURGE_PREFIX}",
+)
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
 """Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 
@@ -149,7 +157,10 @@ def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]
         change = plan_checkout(open_mesh(clone.folder, "HEAD"), "HEAD^")
     except UnresolvedCommitError:  # the commit fixes a refused main, so it releases earlier changes too
         return []
-    return sorted(change.plan.affected & {*change.base.mesh.assignments, *change.head.mesh.assignments})
+    assignments = {**change.base.mesh.assignments, **change.head.mesh.assignments}
+    # Previews follow their module, but a broken one must not fail that module's release.
+    awaited = {id_ for id_, each in assignments.items() if not each.disposable or each.at.file in paths}
+    return sorted(change.plan.affected & awaited)
 
 
 def _check_head(clone: OperatorClone, *, is_new: bool) -> None:

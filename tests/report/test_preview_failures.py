@@ -1,0 +1,33 @@
+"""A broken preview alerts nobody, and fails only a sync that names it."""
+
+import pytest
+
+from gitmesh.app.nodes.sync_rounds import Goal, _relevant_causes
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.report.notices import problems_in
+from gitmesh.report.overview import Overview
+from gitmesh.report.service_facts import ServiceFacts
+from gitmesh.report.status import MeshStatus, NodeStatus
+
+PREVIEW, EDGE, HOST = "shop-pr-1@athens", "caddy@athens", "shop-pr-1.example.org"
+ENDED = Condition(PREVIEW, Reason.CONTAINER_ENDED, "", Severity.FAILED)
+
+
+def status_with(condition, previews=(PREVIEW,)):
+    node = NodeStatus("athens", 1, assignments={PREVIEW: "failed", EDGE: "applied"}, conditions=[condition])
+    services = {PREVIEW: ServiceFacts((f"https://{HOST}",))}
+    return MeshStatus("hellas", 1, "", [node], services=services, previews=previews)
+
+
+@pytest.mark.parametrize(
+    "condition", [ENDED, Condition(EDGE, Reason.AWAITS_CERTIFICATE, HOST, Severity.OVERDUE)]
+)
+def test_only_an_ordinary_service_notifies(condition):
+    assert problems_in(Overview.of(status_with(condition, ()))).causes
+    assert not problems_in(Overview.of(status_with(condition))).causes
+
+
+def test_whole_sync_awaits_a_preview_but_survives_its_failure():
+    assert _relevant_causes(status_with(Condition(PREVIEW, Reason.STARTING, "")), Goal())
+    assert not _relevant_causes(status_with(ENDED), Goal())
+    assert _relevant_causes(status_with(ENDED), Goal(["shop-pr-1"]))
