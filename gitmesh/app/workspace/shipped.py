@@ -81,14 +81,10 @@ def has_been_used(checkout: Checkout, name: str) -> bool:
     """Return whether a module is assigned or deployed, or has left data on a node."""
     record = checkout.record
     with_data = (each.assignment for each in record.orphans.values())
-    instances = (
-        *checkout.mesh.assignments.values(),
-        *record.assignments.values(),
-        *record.unassigned.values(),
-    )
-    if any(each.instance_of == name for each in instances):
+    recorded = (*record.assignments.values(), *record.unassigned.values())
+    if checkout.services_running(name) or any(each.instance_of == name for each in recorded):
         return True
-    return name in map(module_of, (*checkout.mesh.assignments, *record.assignments, *with_data))
+    return name in map(module_of, (*record.assignments, *with_data))
 
 
 def unused_starter_files(checkout: Checkout, name: str) -> list[str]:

@@ -84,6 +84,26 @@ def test_removed_application_is_listed_extracted_and_restored(
 
 
 @pytest.mark.real
+@pytest.mark.system
+def test_removed_instance_is_restored_beside_its_module(notes: World) -> None:  # noqa: F811 - a fixture
+    notes.write("assignments/athens/diary.yaml", "module: notes\n")
+    deploy(notes)
+    for node in ("delphi", "athens"):
+        notes.pull(node)
+    entry = notes.root("athens") / DATA.replace("notes", "diary") / "note"
+    entry.write_text("saved")
+    notes.pull("athens", notes.pass_time(86400))
+    entry.write_text("unsaved")
+    change(notes, "unassign", "diary")
+    result = gitmesh(notes, "restore", "diary", "-y", "--wait=0")
+    assert result.exit_code == 0, result.output
+    notes.deploy()
+    for node in ("delphi", "athens", "athens", "athens"):
+        notes.pull(node, notes.pass_time(61))
+    assert (entry.read_text(), note(notes).read_text()) == ("saved", "first")
+
+
+@pytest.mark.real
 def test_backups_and_keys_are_deleted_only_on_request(removed: World, tmp_path: Path) -> None:
     purge_data(removed)
     assert gitmesh(removed, "purge", "--backups", "notes").exit_code == 0
