@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from gitmesh.catalogue.listing import list_entries
-from gitmesh.core.model.mesh import Mesh, ProviderKind
+from gitmesh.core.model.mesh import PRODUCTION, Mesh, ProviderKind
 from gitmesh.core.model.route import with_sign_in
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.resolver import Resolution
@@ -61,4 +61,5 @@ def connections(resolution: Resolution, id_: str) -> Iterator[Connection]:
                     requirement=subject, command=f"gitmesh assign {min(candidates.foreign)} --shared"
                 )
             elif consumer.id == id_ and (modules := providing_modules(mesh, wanted.contract)):
-                yield Connection(requirement=subject, command=f"gitmesh add {modules[0]}")
+                shared = "" if consumer.environment == PRODUCTION else " --shared"
+                yield Connection(requirement=subject, command=f"gitmesh add {modules[0]}{shared}")

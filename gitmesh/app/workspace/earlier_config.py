@@ -92,6 +92,7 @@ def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Ke
                 yield f"choose.d/{key}.yaml", (key,)
     for key in _NODE_KEYS:
         yield f"nodes/{service.node}.yaml", (key,)
+    yield f"values/{service.source_module}.yaml", ("environments", service.environment)
     for key in _MESH_KEYS:
         yield "mesh.yaml", (key,)
     yield f"values/{service.module}.yaml", ("mesh",)

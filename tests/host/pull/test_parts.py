@@ -8,6 +8,7 @@ import pytest
 from gitmesh.app.nodes.mesh_status import collect_status, fetch_published
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.frozen_text import has_verification_code
+from gitmesh.core.model.record import Record
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.state import StateStore
@@ -132,7 +133,7 @@ def test_outlines_agree_with_full_declarations(world: World) -> None:
     published = fetch_published(world.mesh, None)
     full = published.declarations()
     outlines = published.outlines().values()
-    assert service_facts(outlines) == service_facts(full.values())
+    assert service_facts(outlines, Record()) == service_facts(full.values(), Record())
     assert uses_of(outlines, published.record) == uses_of(full.values(), published.record)
     part = next(path for path in published.branch if "/declaration/" in path)
     altered = msgspec.structs.replace(published, branch={**published.branch, part: b"{}"})

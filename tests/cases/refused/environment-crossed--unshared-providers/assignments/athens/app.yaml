@@ -1,0 +1,2 @@
+environment: staging
+values: {web.name: app.example.org}

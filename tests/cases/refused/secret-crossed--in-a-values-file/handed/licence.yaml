@@ -1,0 +1,3 @@
+id: ENC[a]
+value: ENC[b]
+sops: {mac: 'ENC[c]'}

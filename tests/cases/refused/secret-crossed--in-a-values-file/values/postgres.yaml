@@ -1,0 +1,2 @@
+mesh:
+  env.LICENCE: {secret: licence}
