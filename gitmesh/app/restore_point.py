@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.backup.copy_source import borrow_keys, describe_copy, require_copy_source
 from gitmesh.app.backup.reassign import find_restore_subject
 from gitmesh.app.backup.select_point import select_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
@@ -23,6 +24,7 @@ from gitmesh.app.workspace.publish import push_or_propose
 from gitmesh.app.workspace.pull_requests import PushedBranch
 from gitmesh.app.workspace.restore_request import (
     copy_images,
+    data_nodes,
     next_request,
     put_restore_request,
     request_history,
@@ -33,6 +35,7 @@ from gitmesh.app.workspace.save_edits import Changes, write_changes
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import RecordedTransfer
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.model.transfer import TransferPhase, restore_id
@@ -49,6 +52,8 @@ class RestoreOptions(Struct, frozen=True, kw_only=True):
     places: tuple[str, ...] = ()
     keep_images: bool = False
     allow_fallback: bool = False
+    from_: str | None = None
+    with_keys: tuple[str, ...] = ()
 
 
 class PointRestore(Struct, frozen=True, kw_only=True):
@@ -64,6 +69,9 @@ class PointRestore(Struct, frozen=True, kw_only=True):
     last_consistent: Point | None
     """The alternative to a fallback point."""
     is_reassigned: bool = False
+    copy_of: str | None = None
+    """The other assignment that the point belongs to."""
+    notes: Sequence[str] = ()
 
 
 def request_restore(
@@ -83,17 +91,22 @@ def request_restore(
     main = open_mesh(folder, "HEAD")
     saved = find_restore_subject(main, status, name)
     checkout = saved.checkout
-    if not saved.points:
+    source = None if options.from_ is None else require_copy_source(checkout, id_, options.from_)
+    owner = find_restore_subject(main, status, source.id) if source else saved
+    if not owner.points:
         raise CommandError(
-            f"the node of {id_} reports no restore point\nto load a database dump, pass its FILE",
+            f"the node of {owner.assignment} reports no restore point\n"
+            "to load a database dump, pass its FILE",
             "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
         )
-    restore, changes = _plan_restore(checkout, status, id_, saved.points, options)
+    restore, changes = _plan_restore(checkout, status, id_, owner.points, options, source=source)
     restore = replace(restore, is_reassigned=bool(saved.changes))
-    title += in_utc(restore.point.time)
+    title += in_utc(restore.point.time) + (f" of {source.id}" if source else "")
     if changes or not _is_under_way(main.with_files(saved.changes), status, restore):
         draft, _ = open_assignment(checkout.with_files(changes), id_)
         put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
+        if source:
+            draft.put(["restore", "from"], checkout.record.of(source.id).as_)
         changes = {**saved.changes, **changes, draft.path: draft.blob}
         if has_uncommitted(folder, *changes):
             raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
@@ -118,16 +131,23 @@ def _require_valid(after: Checkout) -> None:
 
 
 def _plan_restore(
-    checkout: Checkout, status: MeshStatus, id_: str, points: Sequence[Point], options: RestoreOptions
+    checkout: Checkout,
+    status: MeshStatus,
+    id_: str,
+    points: Sequence[Point],
+    options: RestoreOptions,
+    *,
+    source: Assignment | None,
 ) -> tuple[PointRestore, Changes]:
     """Return the restore, and the changes of images and paths that accompany its request."""
-    point = select_point(id_, points, options.at)
-    available = saved_data(checkout, id_, point)
+    owner = source.id if source else id_
+    point = select_point(owner, points, options.at)
+    available = [name for name in saved_data(checkout, owner, point) if name in data_nodes(checkout, id_)]
     for name in options.only:
         if "/" in name:
             raise UsageError(
                 f"--only takes a whole requirement, not a path: {', '.join(available)}",
-                f"gitmesh restore {id_} --at {point.id} --extract {shlex.quote(name)} --to rescued",
+                f"gitmesh restore {owner} --at {point.id} --extract {shlex.quote(name)} --to rescued",
             )
         if name not in available:
             raise UsageError(f"the restore point has no `{name}`\n--only accepts: {', '.join(available)}")
@@ -137,7 +157,9 @@ def _plan_restore(
 
     is_done = restore_phase(checkout, status, id_) is TransferPhase.DONE
     unfinished = None if is_done else _requested_transfer(checkout, id_)
-    if skipped or options.keep_images:  # older images may not be able to read the skipped parts
+    if source:  # the purpose of a copy is to test the target's images
+        images: Changes = {}
+    elif skipped or options.keep_images:  # older images may not be able to read the skipped parts
         images = _running_images(checkout, unfinished) if unfinished else {}
     else:
         images = reset_images(checkout, module_of(id_), point)
@@ -162,6 +184,10 @@ def _plan_restore(
         images=list(images),
         last_consistent=max((each for each in points if each <= point and not each.fallback), default=None),
     )
+    if source:
+        changes |= borrow_keys(checkout.with_files(changes), id_, source, options.with_keys)
+        notes = list(describe_copy(checkout.with_files(changes), id_, source))
+        restore = replace(restore, copy_of=source.id, notes=notes)
     return restore, checkout.differing(changes)
 
 

@@ -45,6 +45,20 @@ _PROGRESS_SECONDS = 15
     "--at", metavar="TIME", help="Use the last point up to this UTC date or time, or the point with this ID."
 )
 @click.option(
+    "--from",
+    "from_",
+    metavar="SERVICE",
+    shell_complete=completers.assignments_and_modules,
+    help="Copy a restore point of another instance of the module, as test data.",
+)
+@click.option(
+    "--with-key",
+    "with_keys",
+    metavar="REQUIREMENT",
+    multiple=True,
+    help="With --from, use that instance's encryption key from now on. Repeatable.",
+)
+@click.option(
     "--only",
     metavar="REQUIREMENT",
     multiple=True,
@@ -88,6 +102,8 @@ def restore(
     name: str,
     file: str | None,
     at: str | None,
+    from_: str | None,
+    with_keys: tuple[str, ...],
     only: tuple[str, ...],
     places: tuple[str, ...],
     extract: str | None,
@@ -112,6 +128,9 @@ def restore(
     restore point. The request is committed and pushed, as a pull request if main is protected. The service
     keeps running until the point is loaded, and the replaced data is kept until you purge it.
 
+    With --from, as in `gitmesh restore shop-staging --from shop`, NAME gets the other instance's data and
+    keeps its own images and logins. NAME cannot be in production.
+
     With --extract, copies PATH from a restore point over your SSH login, and leaves the service alone. PATH
     starts with a requirement, as in `--extract data/notes.txt --to rescued`. `--extract /` lists them.
 
@@ -124,6 +143,10 @@ def restore(
         if loaded:
             repeat_release_jobs(root, access.Target(name, access.Route(access.HERE)), _announce_jobs)
             return
+        if with_keys and from_ is None:
+            raise UsageError("--with-key needs --from SERVICE")
+        if from_ is not None and (file is not None or extract is not None):
+            raise UsageError("--from cannot be used with a FILE or --extract")
         if extract is not None:
             if file:
                 raise UsageError(f"unexpected argument `{file}`\n--extract takes one PATH, and --to FOLDER")
@@ -146,7 +169,13 @@ def restore(
             from gitmesh.app.restore_point import RestoreOptions
 
             choices = RestoreOptions(
-                at=at, only=only, places=places, keep_images=keep_images, allow_fallback=allow_fallback
+                at=at,
+                only=only,
+                places=places,
+                keep_images=keep_images,
+                allow_fallback=allow_fallback,
+                from_=from_,
+                with_keys=with_keys,
             )
             _restore_point(name, choices, repo, credentials, yes=yes, wait=wait, form=form)
             return
@@ -241,6 +270,8 @@ def _restore_point(
         result, following = "awaits-approval", "gitmesh approve"
     document = {"v": 1, "assignment": id_, "point": chosen.point.id, "result": result, "next": [following]}
     document["skipped"] = chosen.skipped
+    if chosen.copy_of:
+        document["from"] = chosen.copy_of
     click.echo(json.dumps(document) if form == "json" else f"next: {following}")
 
 
@@ -249,7 +280,9 @@ def _require_consent(chosen: PointRestore, *, yes: bool) -> None:
 
     other = chosen.last_consistent
     options = f"pass --at {other.id} or --allow-fallback" if other else "to use it, pass --allow-fallback"
-    if not ask_for_fallback(chosen.assignment, chosen.point, other, options=options, yes=yes):
+    if not ask_for_fallback(
+        chosen.copy_of or chosen.assignment, chosen.point, other, options=options, yes=yes
+    ):
         raise CommandError("nothing was written\nto select another point, pass --at")
 
 
@@ -257,10 +290,12 @@ def _describe(chosen: PointRestore) -> Iterator[str]:
     from gitmesh.report.wording import in_utc
 
     kind = "fallback" if chosen.point.fallback else "restore"
-    yield f"{chosen.assignment} returns to {in_utc(chosen.point.time)} ({kind} point {chosen.point.id})"
+    action = f"gets the data of {chosen.copy_of} from" if chosen.copy_of else "returns to"
+    yield f"{chosen.assignment} {action} {in_utc(chosen.point.time)} ({kind} point {chosen.point.id})"
     if chosen.is_reassigned:
         yield "  assigns the removed application again, with its last settings"
     yield f"  replaces: {', '.join(chosen.parts)}; the current data is kept until you purge it"
+    yield from (f"  {each}" for each in chosen.notes)
     for name, path in chosen.places.items():
         yield f"  restores {name} to {path}, and uses it there from then on"
     for path in chosen.images:

@@ -60,7 +60,7 @@ def version_problem(mesh: Mesh, record: Record, source: Assignment, target: Assi
 
 def describe_key(mesh: Mesh, source: Assignment, target: Assignment, name: str) -> tuple[bool, str]:
     """Return whether `target` has the key `name` of `source`, and what that means for a copy."""
-    if target.keys_from.get(name) == identity_of(source, None):
+    if target.keys_from.get(name) == source.keys_from.get(name, identity_of(source, None)):
         return True, f"{target.id} in {target.environment} can read it"
     if data_keys(mesh.modules[source.module]).get(name) is RotationMode.NEVER:
         effect = f"{target.id} cannot read copied data that this key encrypts"
