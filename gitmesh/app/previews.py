@@ -1,0 +1,94 @@
+"""Find and open previews. The arguments may come from an application's CI, so none of them is trusted."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from gitmesh.app.add_instance import check_instance_name
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.image_updates import look_up_images, select_for_tag
+from gitmesh.app.nodes.site import Site
+from gitmesh.app.workspace.arguments import require_assignment, require_module
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.close_previews import update_purge_requests
+from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import PRODUCTION, Assignment
+from gitmesh.core.model.preview import preview_name
+from gitmesh.core.model.schedule import seconds
+from gitmesh.core.resolve.resolver import Resolution
+
+
+def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: int) -> MeshEdit:
+    """Return the edit that creates a preview, or updates its image and expiry. Raises CommandError."""
+    template = require_assignment(checkout.require_settings(), service)
+    require_module(checkout.mesh, template.module)
+    _check_template(template)
+    name = preview_name(template.module, number)
+    if existing := find_previews(checkout, template.module, number):
+        node = existing[0].node
+    else:
+        check_instance_name(checkout, name)
+        node = template.node
+
+    draft = AssignmentDraft.of(checkout, name, node)
+    expires = _format_time(now + seconds(checkout.mesh.previews.lifetime))
+    draft.put(["disposable"], {"of": template.module, "expires": expires})
+    draft.put(["images"], pin_preview_images(checkout, template, tag))
+    changes = {draft.path: draft.blob, **update_purge_requests(draft.after())}
+    return MeshEdit(checkout, changes, [f"{name}@{node}"], [f"{name} expires at {expires}"])
+
+
+def pin_preview_images(checkout: Checkout, template: Assignment, tag: str) -> dict[str, str]:
+    """Look up `tag` for the first container that publishes a port, so that sidecars keep their images."""
+    containers = checkout.mesh.modules[template.module].containers.values()
+    serving = [each.name for each in containers if each.publish]
+    lines, lookup = select_for_tag(checkout, template.source_module, tag, serving[:1])
+    found = look_up_images(checkout, lines, lookup, lambda _: None)
+    if found.errors:
+        raise CommandError(f"{found.errors[0][1]}\npush the image before you open its preview")
+    return {each.line.keys[1]: f"{each.tag}@{each.digest}" for each in found.updates}
+
+
+def _check_template(template: Assignment) -> None:
+    """Raise RefusedError for a template whose own file rules it out. The resolver checks its module."""
+    if template.disposable:
+        raise RefusedError(f"{template.id} is itself a preview\npass `{template.disposable.of}`")
+    if template.environment == PRODUCTION or template.shared:
+        module = template.source_module
+        raise RefusedError(
+            f"{template.id} serves production, so it cannot have previews",
+            f"gitmesh add {module} --instance {module}-staging --environment staging",
+        )
+    if template.holds or template.grants or template.place:
+        raise RefusedError(
+            f"{template.at.file} sets `holds`, `grants` or `place`, which a preview cannot have",
+            "gitmesh explain preview-refused",
+        )
+
+
+def find_previews(checkout: Checkout, service: str, number: int) -> list[Assignment]:
+    """Return the preview if it is open. Raises RefusedError if an ordinary service has its name."""
+    found = checkout.assignments_of(preview_name(module_of(service), number))
+    for each in found:
+        if not each.disposable:
+            raise RefusedError(f"{each.id} is not a preview, so nothing was changed")
+    return found
+
+
+def expired_previews(checkout: Checkout, now: int) -> list[Assignment]:
+    assignments = checkout.mesh.assignments.values()
+    return [each for each in assignments if each.disposable and each.disposable.expires <= _format_time(now)]
+
+
+def describe_preview(resolution: Resolution, id_: str) -> dict[str, str | None]:
+    """Return the `preview` object of `schemas/edited.json`."""
+    preview, site = resolution.mesh.assignments[id_], Site.of(resolution, id_)
+    assert preview.disposable is not None
+    url = site.url if site else None
+    return {"name": preview.module, "id": id_, "url": url, "expires": preview.disposable.expires}
+
+
+def _format_time(unix_time: int) -> str:
+    return f"{datetime.fromtimestamp(unix_time, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -1,0 +1,89 @@
+"""`gitmesh preview`: open, update or close the disposable instance for a pull request."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import click
+
+from gitmesh.app.errors import UsageError
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.pr_option import pr_option
+
+_EXAMPLE = "gitmesh preview shop-staging 12 v42"
+
+
+@click.command(epilog=f"Example: {_EXAMPLE}")
+@click.argument("service", required=False, metavar="[NAME[@NODE]]", shell_complete=completers.services)
+@click.argument("number", required=False, type=click.IntRange(1, 999_999_999))
+@click.argument("tag", required=False)
+@click.option("--close", is_flag=True, help="Remove the preview and delete its data permanently.")
+@click.option("--prune", is_flag=True, help="Close all expired previews.")
+@pr_option
+@repo_option
+@format_option
+def preview(
+    *,
+    service: str | None,
+    number: int | None,
+    tag: str | None,
+    close: bool,
+    prune: bool,
+    repo: Path | None,
+    form: str,
+) -> None:
+    """Run a pull request's image as a disposable service.
+
+    Creates or updates NAME-pr-NUMBER and prints its URL. The preview has the settings of the service NAME,
+    which must be outside production, but runs the image TAG with its own empty data, generated secrets and
+    host name. It has no backups, and requires sign-in if the mesh has a sign-on provider.
+
+    `previews` in mesh.yaml limits their number, memory and lifetime. If the preview is refused, the command
+    writes nothing and exits with 3.
+    """
+    with report_errors_as(form):
+        if service and number and tag and not (close or prune):
+            _open(repo, service, number, tag, form)
+        elif service and number and close and not (tag or prune):
+            _close(repo, (service, number), form)
+        elif prune and not (service or close):
+            _close(repo, None, form)
+        else:
+            raise UsageError("pass NAME NUMBER TAG, or NAME NUMBER --close, or only --prune", _EXAMPLE)
+
+
+def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> None:
+    from gitmesh.app.previews import describe_preview, open_preview
+    from gitmesh.app.workspace.behind_main import open_to_edit
+    from gitmesh.cli.output.edits import save_and_print
+    from gitmesh.cli.output.refusals import exit_refused
+
+    checkout = open_to_edit(repo, fetch=True)
+    edit = open_preview(checkout, service, number, tag, int(time.time()))
+    after = checkout.with_files(edit.changes)
+    resolution, refusals = after.resolve()
+    if refusals:
+        exit_refused(refusals, after.files, form, "nothing was written")
+    described = describe_preview(resolution, edit.about[0])
+    save_and_print(edit, form, {"preview": described})
+    if form == "text" and described["url"]:
+        click.echo(described["url"])
+
+
+def _close(repo: Path | None, named: tuple[str, int] | None, form: str) -> None:
+    """Close the preview with the `named` service and number, or else the expired ones."""
+    from gitmesh.app.previews import expired_previews, find_previews
+    from gitmesh.app.workspace.behind_main import open_to_edit
+    from gitmesh.app.workspace.close_previews import close_previews
+    from gitmesh.app.workspace.save_edits import MeshEdit
+    from gitmesh.cli.output.edits import save_and_print
+
+    checkout = open_to_edit(repo, fetch=True)
+    found = find_previews(checkout, *named) if named else expired_previews(checkout, int(time.time()))
+    if form == "text" and not found:
+        click.echo("this preview is not open" if named else "no preview has expired")
+    edit = MeshEdit(checkout, {}) if named and not found else close_previews(checkout, found)
+    save_and_print(edit, form, {"closed": [each.id for each in found]})
