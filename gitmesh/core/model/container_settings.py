@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import proxy_ranges, supports_proxy, with_proxy_port
 from gitmesh.core.model.ids import NAME
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import (
     Assignment,
     ConditionalPart,
@@ -161,8 +162,8 @@ def settings_of(mesh: Mesh, assignment: Assignment) -> list[Setting]:
 
 
 def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
-    """Return the assignment's module with its settings and the requirements that its values imply."""
-    module, settings = mesh.modules[assignment.module], settings_of(mesh, assignment)
+    """Return the assignment's module with its images, its settings and the requirements its values imply."""
+    module, settings = module_with_images(mesh, assignment), settings_of(mesh, assignment)
     added = (*implied_requirements(mesh, assignment), *client_secret_requirements(mesh, assignment))
     if implied := {each.name: each for each in added}:
         module = replace(module, requires=implied | dict(module.requires))

@@ -62,6 +62,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "values.sso.client-id": V0_4,
         "connects": V0_4,
         "outbound": V0_4,
+        "images": V0_4,
         "environment": V0_4,
         "shared": V0_4,
         "module": V0_4,

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.container_settings import Setting, settings_of
 from gitmesh.core.model.file_formats import as_text
-from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import is_downgrade, major_of, repository
 from gitmesh.core.model.mesh import Container, Mesh, Module, Schema
 from gitmesh.core.model.route import has_options
@@ -34,28 +34,30 @@ class ValueChange(Struct, frozen=True, kw_only=True):
     same_digest: bool = False
     downgrade: bool = False
     module: str = ""
-    """The module whose image changed; empty for other values."""
+    """The module or assignment whose image changed; empty for other values."""
 
 
 def changed_values(old: Resolution, new: Resolution, assignments: Collection[str]) -> Iterator[ValueChange]:
     """Yield the changed values and images of existing `assignments`, following moves and renames."""
     by_identity = {each.as_: id_ for id_, each in old.record.assignments.items()}
-    modules = set()
+    modules: dict[tuple[str, str], tuple[Module, Module]] = {}
     for id_ in sorted(new.mesh.assignments.keys() & set(assignments)):
         was = id_ if id_ in old.mesh.assignments else by_identity.get(new.record.of(id_).as_, "")
         if was in old.mesh.assignments:
-            modules.add((module_of(id_), module_of(was)))
+            earlier, current = old.mesh.assignments[was], new.mesh.assignments[id_]
+            owner = id_ if earlier.images or current.images else current.module
+            modules[owner, earlier.module] = (
+                module_with_images(old.mesh, earlier),
+                module_with_images(new.mesh, current),
+            )
             before, after = (
                 {f"{id_}.{key}": text for key, text in _safe_operator_values(*each)}
                 for each in ((old, was), (new, id_))
             )
             yield from _diff_values(before, after)
             yield from _setting_changes(id_, _settings_by_key(old.mesh, was), _settings_by_key(new.mesh, id_))
-    for module, was in sorted(modules):
-        pairs = [
-            (f"{module}.{b.name}", a, b)
-            for a, b in _pair_containers(old.mesh.modules[was], new.mesh.modules[module])
-        ]
+    for (module, _), versions in sorted(modules.items()):
+        pairs = [(f"{module}.{b.name}", a, b) for a, b in _pair_containers(*versions)]
         for subject, first, second in pairs:
             yield from _image_changes(module, subject, first, second)
         for subject, first, second in pairs:

@@ -27,6 +27,7 @@ from gitmesh.core.resolve.facts import check_facts
 from gitmesh.core.resolve.field_checks import check_readable
 from gitmesh.core.resolve.fixed_secrets import check_fixed_secrets
 from gitmesh.core.resolve.grants import check_addresses, check_grants
+from gitmesh.core.resolve.image_checks import check_image_overrides
 from gitmesh.core.resolve.issuers import check_issuer_access, check_issuers
 from gitmesh.core.resolve.mass_removal import check_drops
 from gitmesh.core.resolve.move_checks import check_moves, check_returns
@@ -238,6 +239,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_facts,
     check_environments,
     check_settings,
+    check_image_overrides,
     check_routes,
     check_edge_certificates,
     check_proxy,

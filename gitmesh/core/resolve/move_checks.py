@@ -16,6 +16,7 @@ from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.definition.unused import unused_requirements
 from gitmesh.core.model.format_versions import raise_release_fix
 from gitmesh.core.model.ids import orphan_order
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Put, Refusal, RelatedPlace, drop_fix
@@ -154,7 +155,7 @@ def _check_moved_with_fresh(
     """
     before = record.of(assignment.id)
     changes_version = before.earlier or before.versions != image_data_versions(
-        mesh.modules[assignment.module]
+        module_with_images(mesh, assignment)
     )
     for number, name in enumerate(() if isinstance(assignment.moved, bool) else assignment.moved):
         is_applied = name in before.fresh

@@ -22,7 +22,8 @@ from gitmesh.core.data.transitions import advance, starts_move
 from gitmesh.core.data.unassigned import is_same_path
 from gitmesh.core.model.database_images import POSTGRESQL
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3, V0_4, can_read
-from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import compare_versions, repository
 from gitmesh.core.model.mesh import Assignment, Mesh, RestoreRequest
 from gitmesh.core.model.paths import is_at_or_below
@@ -221,7 +222,7 @@ class _TransferPlanner:
         spec, request = transfer.spec, assignment.restore
         if spec.has_source(Storage.POINT):
             return request is None or restore_id(spec.as_, request.request) != spec.id
-        versions = image_data_versions(self.mesh.modules[assignment.module])
+        versions = image_data_versions(module_with_images(self.mesh, assignment))
         return not spec.is_move and all(each.versions == versions for each in transfer.origins.values())
 
     def _build(
@@ -230,7 +231,7 @@ class _TransferPlanner:
         """Return a transfer of the datasets `names` from their current to their assigned locations."""
         entry, before = self.entries[id_], self.before.of(id_)
         datasets = read_datasets(entry, node_of(id_))
-        versions = image_data_versions(self.mesh.modules[module_of(id_)])
+        versions = image_data_versions(module_with_images(self.mesh, self.mesh.assignments[id_]))
         origins, targets, parts = {}, {}, []
         for name in names:
             at = datasets[name].at

@@ -17,6 +17,7 @@ from gitmesh.core.data.orphans import ReclaimedOrphan
 from gitmesh.core.model.database_images import POSTGRESQL, database_from_image
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, can_read
 from gitmesh.core.model.ids import node_of, orphan_order
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import (
     can_read_data,
     collation_differs,
@@ -64,6 +65,17 @@ def image_data_versions(module: Module) -> dict[str, str]:
     """Return the data version that each container's image reads, if known."""
     found = {name: _image_data_version(each) for name, each in versioned_containers(module).items()}
     return {name: version for name, version in found.items() if version is not None}
+
+
+def _assignment_data_versions(mesh: Mesh, ids: Iterable[str]) -> dict[str, dict[str, str]]:
+    """Return `image_data_versions` by assignment, computed once for all that follow their module."""
+    by_module = {name: image_data_versions(module) for name, module in mesh.modules.items()}
+    return {
+        each.id: image_data_versions(module_with_images(mesh, each))
+        if each.images
+        else by_module[each.module]
+        for each in (mesh.assignments[id_] for id_ in ids)
+    }
 
 
 def _image_data_version(container: Container) -> str | None:
@@ -120,9 +132,9 @@ def version_changes(
     orphaned: dict[str, dict[str, str]] = {}
     for each in taken.values():
         orphaned.setdefault(each.assignment, {}).update(each.orphan.versions)
-    by_module = {name: image_data_versions(module) for name, module in mesh.modules.items()}
+    by_assignment = _assignment_data_versions(mesh, after.assignments)
     for id_, entry in after.assignments.items():
-        earlier, reads = before.of(id_), by_module[mesh.assignments[id_].module]
+        earlier, reads = before.of(id_), by_assignment[id_]
         previous = {**orphaned.get(id_, {}), **earlier.versions}
         if earlier.not_started and _tracks_attempts(after, entry):
             changed = (name for name, version in earlier.versions.items() if reads.get(name) != version)
@@ -140,7 +152,7 @@ def _next_upgrade_attempts(
     mesh: Mesh, assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord
 ) -> dict[str, UpgradeAttempt]:
     """Return each container's latest automatic data upgrade, to record in case it is reverted."""
-    module, found = mesh.modules[assignment.module], {}
+    module, found = module_with_images(mesh, assignment), {}
     for name, container in versioned_containers(module).items():
         version = _image_data_version(container)
         if version and name in before.versions and container.upgrade and not container.upgrade.manual:
@@ -177,7 +189,7 @@ def _assignment_version_changes(
     previous: Mapping[str, str],
 ) -> Iterator[VersionChange]:
     """Yield one assignment's version changes. `previous` is the data's version by container."""
-    module = mesh.modules[assignment.module]
+    module = module_with_images(mesh, assignment)
     containers, returned = versioned_containers(module), _is_move_reverted(assignment.node, before, after)
     for name, new in image_data_versions(module).items():
         old, earlier = previous.get(name), before.earlier.get(name)
@@ -298,12 +310,12 @@ def with_versions(
     if not can_read(formats, V0_2):
         orphans, purging = without_versions(after.orphans), without_versions(after.purging)
         return replace(after, orphans=orphans, purging=purging), refused
-    by_module = {name: image_data_versions(module) for name, module in mesh.modules.items()}
+    by_assignment = _assignment_data_versions(mesh, after.assignments)
     by_hand = {name for name, module in mesh.modules.items() if _has_manual_upgrade(module)}
     assignments = dict(after.assignments)
     for id_, entry in after.assignments.items():
         assignment = mesh.assignments[id_]
-        versions = by_module[assignment.module]
+        versions = by_assignment[id_]
         if versions and (entry.places or entry.resources):
             last = before.of(id_)
             upgraded = last.versions and (last.versions != versions or last.upgrades)
@@ -346,7 +358,7 @@ def _apply_container_renames(mesh: Mesh, before: Record, after: Record) -> Recor
     found = dict(before.assignments)
     for id_ in after.assignments:
         entry = before.of(id_)
-        if names := _renamed_containers(entry, mesh.modules[mesh.assignments[id_].module]):
+        if names := _renamed_containers(entry, module_with_images(mesh, mesh.assignments[id_])):
             found[id_] = replace(
                 entry,
                 versions={names.get(name, name): each for name, each in entry.versions.items()},
@@ -457,10 +469,12 @@ def _unserved_ports(mesh: Mesh, provider: str, contract: str, ports: Iterable[st
 
 
 def _upgrade_refusals(changes: Iterable[VersionChange]) -> Iterator[Refusal]:
-    """Yield one refusal per module container, covering all of the module's assignments."""
-    groups: dict[tuple[str, str], list[VersionChange]] = {}
+    """Yield one refusal per module container, covering the assignments that run the same image."""
+    groups: dict[tuple[str, str, str], list[VersionChange]] = {}
     for each in changes:
-        groups.setdefault((each.assignment.module, each.container.name), []).append(each)
+        groups.setdefault((each.assignment.module, each.container.name, each.container.image), []).append(
+            each
+        )
     for group in groups.values():
         yield _upgrade_refusal(group)
 
@@ -549,11 +563,12 @@ def upgrade_steps(
         if old_entry is None or earlier is None or not (old_entry.places or old_entry.resources):
             continue
         assignment = new.assignments[id_]
-        containers, versions = dict(old.modules[earlier.module].containers), dict(old_entry.versions)
-        for was, name in _renamed_containers(old_entry, new.modules[assignment.module]).items():
+        module = module_with_images(new, assignment)
+        containers, versions = dict(module_with_images(old, earlier).containers), dict(old_entry.versions)
+        for was, name in _renamed_containers(old_entry, module).items():
             if was in containers:
                 containers[name], versions[name] = containers[was], versions[was]
-        for name, container in versioned_containers(new.modules[assignment.module]).items():
+        for name, container in versioned_containers(module).items():
             if container.upgrade is None or name not in containers:
                 continue
             previous = versions.get(name) or version_of(containers[name].image, container.upgrade)
@@ -561,9 +576,7 @@ def upgrade_steps(
             if previous != has and name in entry.upgrades:
                 previous = entry.upgrades[name].previous
             if previous is not None and has is not None and compare_versions(previous, has):
-                data = _data_requirements(
-                    new, _writable_directories(new.modules[assignment.module], container), entry
-                )
+                data = _data_requirements(new, _writable_directories(module, container), entry)
                 migrates = can_read_data(previous, has, container.upgrade)
                 if after.restored.get(entry.as_) != before.restored.get(entry.as_):
                     outcome = "the restore point replaces the data"
