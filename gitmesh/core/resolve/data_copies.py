@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import can_read_data
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, Module, RotationMode
 from gitmesh.core.model.record import Record
@@ -47,7 +48,7 @@ def copy_problem(mesh: Mesh, source: Assignment, target: Assignment) -> str | No
 
 def version_problem(mesh: Mesh, record: Record, source: Assignment, target: Assignment) -> str | None:
     """Return why the images of `target` cannot read the data of `source`, or None."""
-    module = mesh.modules[target.module]
+    module = module_with_images(mesh, target)
     for name, version in image_data_versions(module).items():
         saved, upgrade = record.of(source.id).versions.get(name), versioned_containers(module)[name].upgrade
         if saved and upgrade and not can_read_data(saved, version, upgrade):
