@@ -30,7 +30,7 @@ def preview(lived: Year, arguments: str) -> None:
 def traces(lived: Year) -> dict[str, list[str]]:
     """Return what the server, the vault, the nodes, the deployment and main have of previews."""
     world = lived.world
-    vault = json.loads((world.store / "_state.json").read_bytes())
+    vault = json.loads((world.store() / "_state.json").read_bytes())
     with lived.software[0].at(world).session() as session:
         rows = session.run("SELECT datname FROM pg_database UNION SELECT rolname FROM pg_roles")
     found = {
@@ -80,3 +80,20 @@ def test_reopened_during_or_after_its_purge(staged: Year, pulling: str) -> None:
     house.settle()
     assert house.states()[PREVIEW]["state"] == "applied", house.states()[PREVIEW]
     application.keep("after")
+
+
+@pytest.mark.parametrize("moved", ["stage", "stage-pr-1"])
+def test_keeps_its_data_through_a_move_and_still_closes(staged: Year, moved: str) -> None:
+    house = staged.house
+    preview(staged, "stage 1 2")
+    house.settle()
+    TrackedApp("", PREVIEW, "").at(staged.world).keep("before")
+    house.run("move", f"{moved}@athens", f"{moved}@sparta")
+    house.merge("Move")
+    (id_,) = (each for each in house.states() if each.startswith("stage-pr-1"))
+    assert TrackedApp("", id_, "").at(staged.world).kept() == {"before"}
+    preview(staged, "stage 1 --close")
+    for _ in range(3):
+        house.settle()
+    left = traces(staged)
+    assert left["postgres"] == left["vault"] == left["deploy"] == []

@@ -78,13 +78,21 @@ def purge(
                 forget(root, orphan.where, declaration)
                 if _delete_directory(root, orphan.where):
                     purged.done.append(f"purged {id_}: {root.shown(orphan.where)}")
-                if orphan.disposable:
-                    root.remove_directory(orphan.where.rpartition("/")[0])  # only if it is empty
+                if orphan.disposable and orphan.assignment not in declaration.assignments:
+                    _remove_preview_folders(root, orphan)
             except (OSError, PathEscapeError, ContainerError) as error:
                 purged.failed[id_] = f"{root.shown(orphan.where)} was not purged: {error_reason(error)}"
                 continue
         purged.ids.append(id_)
     return purged
+
+
+def _remove_preview_folders(root: RootDir, orphan: Orphan) -> None:
+    """Remove the directory's state, even if it never had a marker, and the parents that are now empty."""
+    state = folder_of(orphan.as_, orphan.requirement)
+    root.remove_tree(state)
+    for path in (state, orphan.where):
+        root.remove_directory(path.rpartition("/")[0])
 
 
 def _belongs_to_orphan(root: RootDir, orphan: Orphan, declaration: Declaration) -> bool:

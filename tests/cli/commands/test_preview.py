@@ -1,14 +1,13 @@
 """`gitmesh preview` against a real registry."""
 
-import json
 import time
 
 import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
-from tests.cli.commands.test_add_bundled import SCHEMA
 from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import write_mesh
+from tests.cli.test_json_schemas import validated_json
 from tests.core.resolve.test_previews import FILES, ORDINARY, PREVIEW, STAGE, previews
 from tests.images.local_registry import serving
 
@@ -32,11 +31,7 @@ def mesh(tmp_path, registry):
 def preview(mesh, arguments, code=0):
     done = gitmesh("preview", "--repo", mesh, "--format", "json", *arguments.split())
     assert done.exit_code == code, (done.output, done.exception)
-    document = json.loads(done.stdout)
-    if code == 0:
-        SCHEMA.validate(document)
-        assert document["refusals"] == []
-    return document
+    return None if code else validated_json("edited", done)
 
 
 def test_update_postpones_pruning(mesh, registry, monkeypatch):

@@ -1,0 +1,1 @@
+disposable: {of: shop, expires: '2027-01-08T12:00:00Z'}
