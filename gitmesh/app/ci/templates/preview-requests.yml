@@ -93,7 +93,8 @@ jobs:
               newest=$(jq --arg title "$title" 'map(select(.title == $title).number) | max // 0' <<< "$recent")
               [ "$newest" -le "$ISSUE" ] || finish superseded "Request $newest replaces this one."
             fi
-            answer=$(jq -r '.preview | if . then "Preview: \(.url // .name) (expires \(.expires))"
+            answer=$(jq -r 'if .preview then .preview | "Preview: \(.url // .name) (expires \(.expires))"
+              elif env.ISSUE == "" then "Expired previews: \(.closed)"
               else "The preview is closed." end' "$output")
             git add --all
             git diff --quiet --staged && finish ok "$answer"
