@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.image_updates import module_images
+from gitmesh.app.image_updates import running_images
 from gitmesh.app.nodes.access import node_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.origin import scratch_repo
@@ -57,8 +57,6 @@ def _query(
     if why := why_unavailable({}):
         raise CommandError(why)
     checkout = _fetch_commit(installed, bundle.verified.approval.source.commit)
-    assigned = {each.module for each in checkout.mesh.assignments.values()}
-    lines = [each for each in module_images(checkout, ()) if each.module in assigned]
     registries = {host: Registry(each.mirror) for host, each in checkout.mesh.registries.items()}
     for host, spec in bundle.declaration.registries.items():
         name = checkout.mesh.registries.get(host, Registry()).credential
@@ -66,7 +64,7 @@ def _query(
         registries[host] = RegistryWithLogin(
             spec.mirror, name, spec.assignment, login=login, addresses=spec.addresses
         )
-    return tuple(dict.fromkeys(find_newer_images(lines, registries, earlier)))
+    return tuple(dict.fromkeys(find_newer_images(running_images(checkout), registries, earlier)))
 
 
 def _fetch_commit(installed: Installation, commit: str) -> Checkout:

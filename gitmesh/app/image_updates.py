@@ -1,4 +1,4 @@
-"""Look up the tags and digests of modules' images, and update the definitions."""
+"""Look up the tags and digests of images, and update the modules and assignments that pin them."""
 
 from __future__ import annotations
 
@@ -14,18 +14,21 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.workspace.arguments import require_assignment, require_module, whole_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.edited_tags import TagHistory, confirmation_key
+from gitmesh.app.workspace.image_edits import can_override_images, put_images
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.catalogue.bundled import module_path, origin_of, release_files
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_overrides import effective_pins, overriding_keys
 from gitmesh.core.model.image_versions import repository
-from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_unavailable
 from gitmesh.images.update import ImageLine, ImageUpdate, image_lines, set_image
-from gitmesh.repo.load.override import OVERRIDE
+from gitmesh.repo.load.override import OVERRIDE, merge_patch
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 
@@ -72,14 +75,17 @@ def look_up_images(
 
 
 def select_for_tag(
-    checkout: Checkout, module: str, reference: str, containers: Sequence[str]
+    checkout: Checkout, target: str, reference: str, containers: Sequence[str]
 ) -> tuple[list[ImageLine], Lookup]:
     """Return the images that `[REPOSITORY:]TAG[@DIGEST]` replaces, and their lookup. Raises CommandError."""
     parsed = _REFERENCE.fullmatch(reference)
     if parsed is None:
         raise UsageError(f"`{reference}` is not an image tag\nuse the form [REPOSITORY:]TAG[@sha256:DIGEST]")
     name, tag, digest = parsed.groups()
-    known = list(module_images(checkout, [module]))
+    if service := _single_assignment(checkout, target):
+        known = [replace(each, is_inherited=False) for each in assignment_images(checkout, service)]
+    else:
+        known = list(module_images(checkout, [whole_module(checkout, target)]))
     lines = [
         each
         for each in known
@@ -88,12 +94,93 @@ def select_for_tag(
     ]
     table = "".join(f"\n  {each.keys[1]}: {each.repository}:{each.tag}" for each in known)
     if not lines or {*containers} - {each.keys[1] for each in lines}:
-        raise UsageError(f"`{module}` defines no such image or container; available:{table or ' none'}")
+        raise UsageError(f"`{target}` defines no such image or container; available:{table or ' none'}")
     # Different tags of one repository may be variants, such as 1.0-web and 1.0-worker.
     if not containers and len({(each.repository, each.tag) for each in lines}) > 1:
         how = "pass --container" if name else "pass REPOSITORY:TAG or --container"
-        raise UsageError(f"`{module}` uses several images:{table}\n{how}")
+        raise UsageError(f"`{target}` uses several images:{table}\n{how}")
     return lines, partial(set_image, tag=tag, digest=digest)
+
+
+def _single_assignment(checkout: Checkout, name: str) -> Assignment | None:
+    """Return the assignment that `NAME@NODE` or an instance's name selects, or None for a module."""
+    is_instance = any(each.instance_of for each in checkout.assignments_of(module_of(name)))
+    if is_instance or ("@" in name and can_override_images(checkout)):
+        return require_assignment(checkout, name)
+    return None
+
+
+def select_images(checkout: Checkout, names: Sequence[str], *, writes: bool) -> list[ImageLine]:
+    """Return the images of the named modules and assignments (default: all). Raises CommandError.
+
+    A module includes its assignments' overrides. Previews are left out unless they are named.
+    """
+    modules, services = [], {}
+    for name in names:
+        service = _single_assignment(checkout, name)
+        if service and (
+            service.instance_of or service.images or checkout.services_running(service.module)[1:]
+        ):
+            services[service.id] = service
+        else:
+            modules.append(whole_module(checkout, name) if writes else module_of(name))
+    lines = list(module_images(checkout, modules)) if modules or not names else []
+    for each in checkout.mesh.assignments.values():
+        is_included = each.module in modules or not (names or each.disposable)
+        if each.id in services:
+            lines += assignment_images(checkout, each)
+        elif is_included and each.images and each.module in checkout.mesh.modules:
+            lines += [line for line in assignment_images(checkout, each) if not line.is_inherited]
+    return lines
+
+
+def running_images(checkout: Checkout) -> Iterator[ImageLine]:
+    """Yield each image that `image update` covers, once for each module or instance that runs it."""
+    for line in select_images(checkout, (), writes=False):
+        by_name = {each.module: each for each in line.assignments(checkout.mesh) if not each.disposable}
+        yield from (replace(line, assignment=each) for each in by_name.values())
+
+
+def assignment_images(checkout: Checkout, service: Assignment) -> Iterator[ImageLine]:
+    """Yield the images that one assignment runs, with its module's settings. Raises CommandError."""
+    if service.id in checkout.mesh.broken:
+        raise CommandError(f"{service.at.file} is invalid", "gitmesh check")
+    module = require_module(checkout.mesh, service.module)
+    file, document = module.at.file, _parse_definition(checkout, module.at.file)
+    override = f"modules/{module.source_name}/{OVERRIDE}"
+    if override in checkout.files:
+        document = merge_patch(document, _parse_definition(checkout, override) or {})
+    pins, overridden = effective_pins(module, service.images), overriding_keys(module, service.images)
+    versions = checkout.record.of(service.id).versions
+    for line in image_lines(file, document):
+        name = line.keys[1]
+        yield replace(
+            _with_bundled_range(checkout, line),
+            image=f"{line.repository}:{pins[name]}",
+            deployed=(versions[name],) if name in versions else (),
+            assignment=service,
+            is_inherited=name not in overridden,
+        )
+
+
+class ImageReach(Struct, frozen=True):
+    """The IDs of the assignments that follow a module's new image, and of those that keep their own."""
+
+    following: list[str]
+    overriding: list[str]
+
+
+def image_reach(checkout: Checkout, updates: Sequence[ImageUpdate]) -> ImageReach:
+    """Return which assignments run the images that `updates` pin in one module."""
+    following, overriding = set[str](), set[str]()
+    for update in updates:
+        line, module = update.line, checkout.mesh.modules.get(update.line.module)
+        if module and not line.assignment:
+            for each in checkout.services_running(line.module):
+                key = overriding_keys(module, each.images).get(line.keys[1])
+                differs = key and each.images[key] != f"{update.tag}@{update.digest}"
+                (overriding if differs else following).add(each.id)
+    return ImageReach(sorted(following), sorted(overriding))
 
 
 def module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
@@ -123,11 +210,8 @@ def module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageL
 
 def _deployed_versions(checkout: Checkout, line: ImageLine) -> tuple[str, ...]:
     container = line.keys[1]
-    return tuple(
-        entry.versions[container]
-        for id_, entry in checkout.record.assignments.items()
-        if container in entry.versions and module_of(id_) == line.module
-    )
+    entries = (checkout.record.of(each.id) for each in line.assignments(checkout.mesh))
+    return tuple(entry.versions[container] for entry in entries if container in entry.versions)
 
 
 def bundled_images(module: str) -> list[ImageLine]:
@@ -153,19 +237,31 @@ def _parse_definition(checkout: Checkout, file: str) -> Json:
 
 
 def updated_definitions(checkout: Checkout, found: ImageLookups) -> dict[str, bytes]:
-    """Return the updated definition files by path.
+    """Return the updated module and assignment files by path.
 
-    A module is skipped if any of its lookups failed, because its server and worker versions must match.
+    A file is skipped if any of its lookups failed, because its server and worker versions must match.
     """
-    failed = {line.module for line, _ in found.errors}
+    failed = {line.owner for line, _ in found.errors}
     history = TagHistory(checkout.folder, "HEAD")
     changes: dict[str, bytes] = {}
+    pins: dict[str, dict[str, str]] = {}
     for each in found.updates:
-        path = each.line.file
-        if each.line.module not in failed:
+        line, path = each.line, each.line.file
+        if line.owner in failed:
+            continue
+        if line.assignment is None:
             with edit_errors(path):
                 changes[path] = _with_update(changes.get(path, checkout.files[path]), each, history)
-    return {path: blob for path, blob in changes.items() if blob != checkout.files[path]}
+        elif each.changes or not line.is_inherited:
+            pins.setdefault(line.owner, {})[line.keys[1]] = f"{each.tag}@{each.digest}"
+    for id_, wanted in pins.items():
+        service = checkout.mesh.assignments[id_]
+        keys = overriding_keys(checkout.mesh.modules[service.module], service.images)
+        new = {
+            name: pin for name, pin in wanted.items() if name not in keys or service.images[keys[name]] != pin
+        }
+        changes |= put_images(checkout, service, new)
+    return {path: blob for path, blob in changes.items() if blob != checkout.files.get(path)}
 
 
 def _with_update(blob: bytes, update: ImageUpdate, history: TagHistory) -> bytes:

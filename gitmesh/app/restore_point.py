@@ -25,6 +25,7 @@ from gitmesh.app.workspace.pull_requests import PushedBranch
 from gitmesh.app.workspace.restore_request import (
     copy_images,
     data_nodes,
+    earlier_assignment,
     next_request,
     put_restore_request,
     request_history,
@@ -35,6 +36,7 @@ from gitmesh.app.workspace.save_edits import Changes, write_changes
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.record import RecordedTransfer
 from gitmesh.core.model.refusal import Code
@@ -162,7 +164,7 @@ def _plan_restore(
     elif skipped or options.keep_images:  # older images may not be able to read the skipped parts
         images = _running_images(checkout, unfinished) if unfinished else {}
     else:
-        images = reset_images(checkout, module_of(id_), point)
+        images = reset_images(checkout, id_, point)
 
     # The replaced request may have given a directory a new path, which its data never reached.
     unmoved = {}
@@ -226,10 +228,11 @@ def _new_paths(transfer: RecordedTransfer) -> Iterator[tuple[str, str, str]]:
 def _running_images(checkout: Checkout, unfinished: RecordedTransfer) -> Changes:
     """Return the changes that undo the image resets of the requests that were never carried out."""
     id_, data = unfinished.spec.assignment, next(iter(unfinished.origins.values()))
+    service = checkout.mesh.assignments[id_]
     for each in request_history(checkout, id_):
-        module = each.before.modules.get(module_of(id_))
-        if module and image_data_versions(module) == data.versions:
-            return copy_images(checkout, module)
+        was = earlier_assignment(each.before, service)
+        if was and image_data_versions(module_with_images(each.before, was)) == data.versions:
+            return copy_images(checkout, service, each.before, was)
     return {}
 
 

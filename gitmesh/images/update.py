@@ -11,7 +11,8 @@ from enum import StrEnum
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
-from gitmesh.core.model.mesh import Json, Mesh, Node
+from gitmesh.core.model.image_overrides import overriding_keys, pin_of
+from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node
 from gitmesh.images import facts_of, registry, tags, unmounted_paths
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name
 from gitmesh.repo.load.override import merge_patch
@@ -50,6 +51,27 @@ class ImageLine(Struct, frozen=True, kw_only=True):
     """Whether its `versions` differ from those of the module's first container, the application."""
     deployed: tuple[str, ...] = ()
     """The recorded versions of its assignments' data, which lag behind an undeployed update."""
+    assignment: Assignment | None = None
+    """The assignment whose `images` an update edits, instead of `file`."""
+    is_inherited: bool = False
+    """Whether `assignment` follows its module, as it continues to unless the image changes."""
+
+    def assignments(self, mesh: Mesh) -> list[Assignment]:
+        """Return the assignments that an update of this line changes."""
+        if self.assignment:
+            return [self.assignment]
+        module = mesh.modules.get(self.module)
+        return [
+            each
+            for each in mesh.assignments.values()
+            if each.source_module == self.module
+            if not (module and each.images and self.keys[1] in overriding_keys(module, each.images))
+        ]
+
+    @property
+    def owner(self) -> str:
+        """Return the assignment's ID or the module's name."""
+        return self.assignment.id if self.assignment else self.module
 
     @property
     def needs_each_major(self) -> bool:
@@ -62,8 +84,8 @@ class ImageLine(Struct, frozen=True, kw_only=True):
 
     @property
     def module(self) -> str:
-        """Return the module that the file defines or overrides."""
-        return self.file.split("/")[1]
+        """Return the module that the file defines or overrides, or the assignment's."""
+        return self.assignment.module if self.assignment else self.file.split("/")[1]
 
     @property
     def repository(self) -> str:
@@ -187,6 +209,13 @@ def set_image(line: ImageLine, mesh: Mesh, *, tag: str, digest: str | None) -> I
     return update
 
 
+def copy_image(line: ImageLine, mesh: Mesh, image: str) -> ImageUpdate:
+    """Return an update to the digest of `image`, even if its tag has moved. Raises `RegistryError`."""
+    tag, _, digest = pin_of(image).partition("@")
+    update = ImageUpdate(line, tag, digest)
+    return _update_to_tag(line, tag, mesh, digest=digest) if update.changes else update
+
+
 def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
     """Return an update to the newest tag, across major versions if `major`. Raises `RegistryError`."""
     known = registry.tags(line.repository, mesh.registries) if tags.parse(line.tag) else []
@@ -293,11 +322,13 @@ def architecture_mismatch(image: str, seen: RemoteImage, node: Node) -> str:
     return f"{image} is built only for {', '.join(seen.architectures)}, but {node.name} is {arch}"
 
 
-def _update_to_tag(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
+def _update_to_tag(
+    line: ImageLine, tag: str, mesh: Mesh, major: str | None = None, *, digest: str = ""
+) -> ImageUpdate:
     """Return an update to `tag`. Raise `RegistryError` if an assigned node's architecture is missing."""
     image = f"{line.repository}:{tag}"
-    seen = registry.inspect(image, mesh.registries)
-    runs = {each.node for each in mesh.assignments.values() if each.module == line.module}
+    seen = registry.inspect(f"{image}@{digest}" if digest else image, mesh.registries)
+    runs = {each.node for each in line.assignments(mesh)}
     unstated = []
     for name in sorted(runs & mesh.nodes.keys()):
         if why := architecture_mismatch(image, seen, mesh.nodes[name]):

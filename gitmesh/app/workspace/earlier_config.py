@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.image_edits import earlier_pins, put_images
 from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -22,7 +23,7 @@ from gitmesh.repo.yaml.edit import drop, put
 from gitmesh.repo.yaml.strict import strictly_equal
 
 _Keys = tuple[str, ...]
-_ASSIGNMENT_MAPS = ("values", "place")
+_ASSIGNMENT_MAPS = ("values", "place", "images")
 _ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants", "connects", "outbound")
 _NODE_KEYS = ("labels", "ipv6")
 _MESH_KEYS = ("domain", "timezone", "behind-proxy")
@@ -31,7 +32,7 @@ _MESH_KEYS = ("domain", "timezone", "behind-proxy")
 def config_paths(mesh: Mesh, service: Assignment) -> list[str]:
     """Return the files and folders in which a commit can change the service's configuration."""
     paths = {f"assignments/{service.node}/{service.module}.yaml", service.at.file}
-    paths.add(f"modules/{service.module}")
+    paths.add(f"modules/{service.source_module}")
     if module := mesh.modules.get(service.module):
         paths.add(module.at.file.rpartition("/")[0])
     paths.update(path for path, _ in _shared_settings(mesh, service))
@@ -41,15 +42,32 @@ def config_paths(mesh: Mesh, service: Assignment) -> list[str]:
 def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
     """Return `current` with the service configured as in `earlier`. Raises CommandError."""
     result = _edited(current, _earlier_assignment(current, earlier, service))
-    trial = _edited(result, _earlier_module(current, earlier, service.module))
-    if service.module in changed_modules(result.mesh, trial.mesh):
-        result = trial
+    result = _with_earlier_module(result, earlier, service)
     added_pins = service.pins.keys() - earlier.mesh.assignments[service.id].pins.keys()
     settings = list(_shared_settings(earlier.mesh, service))
     settings += [(service.at.file, ("pins", name)) for name in sorted(added_pins)]
     if result.resolve()[1]:  # a setting's effect on the service shows only once the mesh resolves
         result = _restore_relevant(result, earlier, service.id, settings)
     return _restore_relevant(result, earlier, service.id, settings)
+
+
+def _with_earlier_module(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
+    """Restore the service's module, or only its images if that spares the module's other users."""
+    restored = _edited(current, _earlier_module(current, earlier, service.source_module))
+    if service.module not in changed_modules(current.mesh, restored.mesh):
+        return current
+    users = current.services_running(service.source_module)
+    is_loaded = all(service.module in each.mesh.modules for each in (current, earlier))
+    if not is_loaded or not any(each.instance_of or each.images for each in (service, *users)):
+        return restored
+    service, was = current.mesh.assignments[service.id], earlier.mesh.assignments[service.id]
+    pins = earlier_pins(current.mesh, service, earlier.mesh, was)
+    if pins is None:
+        return restored
+    pinned = _edited(current, put_images(current, service, pins))
+    if service.instance_of and users[1:]:  # rolling back staging must not edit production's module
+        return pinned
+    return restored if service_differs(pinned, restored, service.id) else pinned
 
 
 def _restore_relevant(
@@ -95,10 +113,10 @@ def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Ke
     yield f"values/{service.source_module}.yaml", ("environments", service.environment)
     for key in _MESH_KEYS:
         yield "mesh.yaml", (key,)
-    yield f"values/{service.module}.yaml", ("mesh",)
+    yield f"values/{service.source_module}.yaml", ("mesh",)
     if node := mesh.nodes.get(service.node):
         for label in node.labels:
-            yield f"values/{service.module}.yaml", ("labels", label)
+            yield f"values/{service.source_module}.yaml", ("labels", label)
 
 
 def choice_keys(mesh: Mesh, service: Assignment, contract: str) -> list[str]:

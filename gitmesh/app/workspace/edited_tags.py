@@ -59,7 +59,7 @@ def edited_tag_warnings(checkout: Checkout) -> list[Refusal]:
     """Return a warning for each edited tag in an assigned module, whether or not the edit is deployed."""
     mesh, history = checkout.mesh, TagHistory(checkout.folder, checkout.commit or "HEAD")
     found = {}
-    for name in {each.module for each in mesh.assignments.values()}:
+    for name in {each.source_module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         for container in module.runs:
             earlier = container.image and history.earlier_tag(name, container.image)

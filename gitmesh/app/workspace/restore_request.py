@@ -13,12 +13,14 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.image_edits import can_override_images, earlier_pins, put_images
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Container, Mesh, Module, RestoreRequest
+from gitmesh.core.model.image_overrides import image_owners
+from gitmesh.core.model.mesh import Assignment, Mesh, Module, RestoreRequest
 from gitmesh.core.resolve.backups import dumped_requirements, exclusions
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
@@ -91,52 +93,71 @@ def saved_data(checkout: Checkout, id_: str, point: Point) -> list[str]:
     return [each for each in known if exclusions(mesh, id_, each) is not None]
 
 
-def _module_at(checkout: Checkout, name: str, point: Point) -> Module | None:
-    """Return the module at the point's commit, without the optional requirements that nothing used."""
+def _mesh_at(checkout: Checkout, point: Point) -> Mesh | None:
     if re.fullmatch(r"[0-9a-f]{40}", point.commit):  # a node reported it
         with suppress(RepoError):
             if is_ancestor(checkout.folder, point.commit, "HEAD"):
-                mesh = open_mesh(checkout.folder, point.commit).mesh
-                if module := mesh.modules.get(name):
-                    used = {
-                        use for each in mesh.assignments.values() if each.module == name for use in each.uses
-                    }
-                    needs = {
-                        key: each for key, each in module.requires.items() if key in used or not each.optional
-                    }
-                    return replace(module, requires=needs)
+                return open_mesh(checkout.folder, point.commit).mesh
     return None
 
 
-def reset_images(checkout: Checkout, name: str, point: Point) -> Changes:
-    """Return the changes that give a module the images that wrote the point's data. Raises CommandError."""
-    if (module := _module_at(checkout, name, point)) is None:
-        raise CommandError(f"main's history has no `{name}` at the restore point's commit\n{_KEEP_IMAGES}")
-    changes = copy_images(checkout, module)
-    if changes and checkout.assignments_of(name)[1:]:
+def _module_at(checkout: Checkout, name: str, point: Point) -> Module | None:
+    """Return the module at the point's commit, without the optional requirements that nothing used."""
+    mesh = _mesh_at(checkout, point)
+    if mesh is None or (module := mesh.modules.get(name)) is None:
+        return None
+    used = {use for each in mesh.assignments.values() if each.module == name for use in each.uses}
+    needs = {key: each for key, each in module.requires.items() if key in used or not each.optional}
+    return replace(module, requires=needs)
+
+
+def earlier_assignment(earlier: Mesh, service: Assignment) -> Assignment | None:
+    """Return the service in an earlier mesh, in which it may have another name or node."""
+    identity = identity_of(service, None)
+    same = (each for each in earlier.assignments.values() if identity_of(each, None) == identity)
+    was = next(same, None) or earlier.assignments.get(service.id) or replace(service, images={})
+    return was if was.module in earlier.modules else None
+
+
+def reset_images(checkout: Checkout, id_: str, point: Point) -> Changes:
+    """Return the changes that give a service the images that wrote the point's data. Raises CommandError."""
+    service, earlier = checkout.mesh.assignments[id_], _mesh_at(checkout, point)
+    if earlier is None or (was := earlier_assignment(earlier, service)) is None:
         raise CommandError(
-            f"the restore point has other images, but several nodes run `{name}`\n{_KEEP_IMAGES}"
+            f"main's history has no `{service.module}` at the restore point's commit\n{_KEEP_IMAGES}"
         )
-    return changes
+    return copy_images(checkout, service, earlier, was)
 
 
-def copy_images(checkout: Checkout, module: Module) -> Changes:
-    """Return the changes that bring back the images of an earlier version of `module`."""
-    name, before = module.name, _own_images(module)
+def copy_images(checkout: Checkout, service: Assignment, earlier: Mesh, was: Assignment) -> Changes:
+    """Return the changes that give `service`, and no other, the images of `was`. Raises CommandError."""
+    if not (
+        service.instance_of or service.images or was.images or checkout.services_running(service.module)[1:]
+    ):
+        return _copy_module_images(checkout, service.module, earlier.modules[was.module])
+    pins = earlier_pins(checkout.mesh, service, earlier, was)
+    if pins is None:
+        raise CommandError(
+            "the restore point has images from another repository, which only the module "
+            f"`{service.source_module}` can select\n{_KEEP_IMAGES}"
+        )
+    if pins and not can_override_images(checkout):
+        raise CommandError(
+            f"the restore point has other images, but several nodes run `{service.module}`\n{_KEEP_IMAGES}"
+        )
+    return put_images(checkout, service, pins)
+
+
+def _copy_module_images(checkout: Checkout, name: str, earlier: Module) -> Changes:
+    module, before = checkout.mesh.modules[name], image_owners(earlier)
     path = f"modules/{name}/module.yaml"
     path = path if path in checkout.files else f"modules/{name}/{OVERRIDE}"
     blob = original = checkout.files.get(path, b"")
-    for keys, current in _own_images(checkout.mesh.modules[name]).items():
-        if (old := before.get(keys, current)).image != current.image:
+    for owner, current in image_owners(module).items():
+        if (old := before.get(owner, current)).image != current.image:
+            keys = ("containers" if owner in module.containers else "jobs", owner)
             with edit_errors(path):
                 blob = put(blob, [*keys, "image"], old.image)
                 if old.upgrade and old.upgrade.version:
                     blob = put(blob, [*keys, "upgrade", "version"], old.upgrade.version)
     return {} if blob == original else {path: blob}
-
-
-def _own_images(module: Module) -> dict[tuple[str, str], Container]:
-    """Return the containers and jobs that do not inherit their image, by their keys in the definition."""
-    runs = {("containers", name): each for name, each in module.containers.items()}
-    runs |= {("jobs", name): each.spec for name, each in module.jobs.items()}
-    return {keys: each for keys, each in runs.items() if each.place("image") == each.at.child("image")}

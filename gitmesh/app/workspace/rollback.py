@@ -22,10 +22,12 @@ from gitmesh.app.workspace.plan import PlannedChange, plan_checkout
 from gitmesh.app.workspace.rename_edits import rename_in_files
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Assignment, Module
+from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.core.model.mesh import Assignment, Mesh, Module
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
@@ -232,7 +234,7 @@ def _data_cautions(
                 yield "; ".join((f"the data of {id_} is affected: {step.verb} {step.subject}", *step.why))
         if id_ in on_previous:
             continue  # an earlier image already runs on this data
-        deployed, restored = (each.mesh.modules.get(module_of(id_)) for each in (change.base, change.head))
+        deployed, restored = (_running_module(each.mesh, id_) for each in (change.base, change.head))
         recorded = change.base.record.of(id_)
         has_data = recorded.places or recorded.resources
         if has_data and deployed and restored and _replaces_migrating_image(deployed, restored):
@@ -240,6 +242,11 @@ def _data_cautions(
                 f"if the current image has migrated the data of {id_}, the earlier image may damage it; "
                 f"to reset both instead, which discards newer data, run: gitmesh restore {id_} --at TIME"
             )
+
+
+def _running_module(mesh: Mesh, id_: str) -> Module | None:
+    service = mesh.assignments.get(id_)
+    return module_with_images(mesh, service) if service and service.module in mesh.modules else None
 
 
 def _steps_of(plan: MeshPlan, id_: str) -> Iterator[Step]:
@@ -265,6 +272,8 @@ def _lasting_changes(version: _Version, service: Assignment) -> Iterator[str]:
     then, now = version.earlier.mesh, version.restored.mesh
     if service.restore and service.restore != then.assignments[service.id].restore:
         yield f"the data of {service.id} was restored since, and stays as it is"
+    if service.instance_of and service.module in changed_modules(then, now):
+        yield f"later edits of the module `{service.instance_of}` still apply, except for its images"
     resolution = version.restored.resolve()[0]
     for binding in resolution.bindings.values():
         if binding.consumer.id != service.id or not follows_choose(binding.rule):

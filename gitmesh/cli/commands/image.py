@@ -10,30 +10,34 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from gitmesh.app.errors import CommandError
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.image_updates import (
     ImageLookups,
+    ImageReach,
     Lookup,
+    image_reach,
     look_up_images,
-    module_images,
     open_for_images,
     select_for_tag,
+    select_images,
     updated_definitions,
 )
-from gitmesh.app.workspace.arguments import whole_module
+from gitmesh.app.promotion import select_for_promotion
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
+from gitmesh.app.workspace.image_edits import unset_images
 from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import print_commit_hint
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.output.terminal import print_error
 from gitmesh.cli.pr_option import pr_option
-from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, pin_image, update_image
 from gitmesh.report import json as as_json
@@ -88,8 +92,16 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
 
 
 @image.command("set", epilog="Example: gitmesh image set notes 1.4.2")
-@click.argument("module", metavar="NAME", shell_complete=completers.modules)
-@click.argument("tag")
+@click.argument("module", metavar="NAME[@NODE]", shell_complete=completers.modules)
+@click.argument("tag", required=False)
+@click.option(
+    "--from",
+    "source",
+    metavar="NAME[@NODE]",
+    shell_complete=completers.services,
+    help="Copy the digests that this service reports as healthy.",
+)
+@click.option("--unset", is_flag=True, help="Make the assignment follow its module's images again.")
 @click.option(
     "--container",
     "containers",
@@ -100,17 +112,36 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
 @pr_option
 @repo_option
 @format_option
-def set_tag(module: str, tag: str, containers: tuple[str, ...], repo: Path | None, form: str) -> None:
-    """Pin a module's image to an exact tag and its digest.
+def set_tag(
+    module: str,
+    tag: str | None,
+    *,
+    source: str | None,
+    unset: bool,
+    containers: tuple[str, ...],
+    repo: Path | None,
+    form: str,
+) -> None:
+    """Pin an image to an exact tag, or promote it.
+
+    A module's name edits the module, and so every assignment and instance without its own image. NAME@NODE,
+    an instance's name or --from edits one assignment: `gitmesh image set shop --from shop-staging`.
 
     Changes every container and job that uses the image. If the module uses several images, write TAG as
     REPOSITORY:TAG or pass --container. Append @sha256:DIGEST to fail unless the tag has that digest.
     """
     with report_errors_as(form):
+        if [tag is not None, source is not None, unset].count(True) != 1:
+            raise UsageError("pass exactly one of TAG, --from and --unset", "gitmesh image set --help")
         before = open_for_images(repo)
-        module = whole_module(before, module)
-        lines, lookup = select_for_tag(before, module, tag, containers)
-    _report_lookups(before, lines, lookup, form, modules=[module], writes=True)
+        if tag is not None:
+            lines, lookup = select_for_tag(before, module, tag, containers)
+        elif source is not None:
+            lines, lookup = select_for_promotion(before, module, source, containers)
+        else:
+            save_and_print(unset_images(before, module, containers), form)
+            return
+    _report_lookups(before, lines, lookup, form, modules=[module], writes=True, shows_reach=True)
 
 
 def _run_lookups(
@@ -118,8 +149,7 @@ def _run_lookups(
 ) -> None:
     with report_errors_as(form):
         before = open_for_images(repo)
-        modules = [whole_module(before, each) if writes else module_of(each) for each in modules]
-        lines = list(module_images(before, modules))
+        lines = select_images(before, modules, writes=writes)
     _report_lookups(before, lines, lookup, form, modules=modules, writes=writes, asks=asks)
 
 
@@ -132,10 +162,12 @@ def _report_lookups(
     modules: Sequence[str],
     writes: bool,
     asks: bool = False,
+    shows_reach: bool = False,
 ) -> None:
     """Look up and print the images, saving updates if `writes`. Exit with 1 if a lookup fails.
 
-    If `asks`, a user in a terminal must confirm risky updates.
+    If `asks`, a user in a terminal must confirm risky updates. If `shows_reach`, name the assignments that
+    override a module's image, and exit with 1 if all do.
     """
     with report_errors_as(form):
         with progress_line() as on_progress:
@@ -143,13 +175,16 @@ def _report_lookups(
         changes = updated_definitions(before, found) if writes else {}
         if form != "json":
             _print_lookups(found, modules, writes=writes)
-            is_risky = any(each.risks and each.line.file in changes for each in found.updates)
-            if asks and is_risky and is_interactive():
+            is_risky = any(each.risks and each.changes for each in found.updates)
+            if asks and changes and is_risky and is_interactive():
                 click.confirm("Update anyway?", abort=True)
         write_changes(before, changes)
     after = before.with_files(changes)
+    reach = image_reach(after, found.updates if shows_reach else ())
     if form == "json":
         document = edit_result_json([(path, "changed") for path in changes], after.resolve()[1], after.files)
+        if reach.overriding:
+            document = {**document, "following": reach.following, "overriding": reach.overriding}
         click.echo(as_json.dump({**document, "images": list(_lookups_json(found))}))
     else:
         if lookup is complete_image and not changes and not found.errors:
@@ -161,8 +196,22 @@ def _report_lookups(
             print_commit_hint(next_step(after, ()))
         else:
             report_unreadable_files(after)
-    if found.errors:
+    _print_reach(reach)
+    if found.errors or (reach.overriding and not reach.following):
         sys.exit(1)
+
+
+def _print_reach(reach: ImageReach) -> None:
+    if not reach.overriding:
+        return
+    kept = f"the module's image is overridden by {', '.join(reach.overriding)}"
+    if reach.following:
+        click.echo(f"warning: {kept}; it applies only to {first_and_more(reach.following)}", err=True)
+    else:
+        how = "to change one assignment, pass NAME@NODE; to make it follow the module, pass --unset"
+        print_error(
+            CommandError(f"no service changes, because {kept}\n{how}", "gitmesh image set NAME@NODE TAG")
+        )
 
 
 def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool) -> None:
@@ -180,7 +229,7 @@ def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool)
         if each.warning and writes:
             click.echo(safe(f"warning: {_container_label(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
-        stays = f"; {line.file} was not changed" if writes else ""
+        stays = f"; {line.owner if line.assignment else line.file} was not changed" if writes else ""
         print_error(CommandError(f"{_container_label(line)}: {error}{stays}", error.command))
     if not news and not found.errors:
         click.echo("no images need to change")
@@ -189,7 +238,7 @@ def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool)
 
 
 def _container_label(line: ImageLine) -> str:
-    return f"{line.module}.{line.keys[1]}"
+    return f"{line.owner}.{line.keys[1]}"
 
 
 def _describe_update(update: ImageUpdate) -> str:
@@ -220,7 +269,8 @@ def _render_outcome(before: Checkout, after: Checkout) -> str:
 
 def _lookups_json(found: ImageLookups) -> Iterator[dict[str, Json]]:
     def image_json(line: ImageLine) -> dict[str, Json]:
-        return {"module": line.module, "container": line.keys[1], "image": line.image}
+        own = {"assignment": line.owner} if line.assignment else {}
+        return {"module": line.module, "container": line.keys[1], "image": line.image, **own}
 
     for each in found.updates:
         news: dict[str, Json] = {

@@ -22,10 +22,10 @@ def pin_of(image: str) -> str:
 
 def image_owners(module: Module) -> dict[str, Container]:
     """Return the containers and jobs that have an `image` key, by name. The others inherit their image."""
-    runs = {name: job.spec for name, job in module.jobs.items() if job.where == "like"}
+    jobs = [job.spec for job in module.jobs.values() if job.where == "like"]
     return {
         each.name: each
-        for each in (*runs.values(), *module.containers.values())
+        for each in (*jobs, *module.containers.values())
         if each.place("image") == each.at.child("image")
     }
 
@@ -49,12 +49,10 @@ def effective_pins(module: Module, images: Mapping[str, str]) -> dict[str, str]:
 
 def with_pins(module: Module, images: Mapping[str, str], pins: Mapping[str, str]) -> dict[str, str]:
     """Return `images` with `pins`, and with entries that keep every other container on its image."""
-    wanted = {**effective_pins(module, images), **pins}
-    result = {**images, **pins}
-    groups = {image_owners(module)[name].image for name in pins}
-    return result | {
-        name: wanted[name] for name, each in image_owners(module).items() if each.image in groups
-    }
+    owners, current = image_owners(module), effective_pins(module, images)
+    replaced = {owners[name].image for name in pins}
+    kept = {name: current[name] for name, each in owners.items() if each.image in replaced}
+    return {**images, **kept, **pins}
 
 
 def module_with_images(mesh: Mesh, assignment: Assignment) -> Module:

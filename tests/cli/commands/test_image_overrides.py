@@ -1,0 +1,137 @@
+"""An image version per assignment, and its promotion, with a real registry and controller."""
+
+import time
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.app import promotion
+from gitmesh.app.image_updates import running_images
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.restore_request import copy_images
+from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.core.model.image_versions import tag_of
+from tests.cli.commands.test_rollback import changed_since, deploy, roll_back
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.test_json_schemas import validated_json
+from tests.images.local_registry import serving
+from tests.world import World
+
+pytestmark = pytest.mark.real
+SHOP, STAGING = "assignments/athens/shop.yaml", "assignments/athens/staging.yaml"
+MODULE = "modules/shop/module.yaml"
+DEFINITION = """\
+module: shop
+containers:
+  web: {image: 'IMAGE', versions: {from: '1.0', to: '1.2'}}
+  worker: {image: 'IMAGE', versions: {from: '1.0', to: '1.2'}}
+jobs:
+  migrate: {at: release, like: web, command: [migrate]}
+"""
+
+
+@pytest.fixture
+def registry(tmp_path):
+    with serving(tmp_path) as found:
+        yield found
+
+
+@pytest.fixture
+def world(registry, tmp_path):
+    digests = [registry.push(f"example/shop:1.{minor}", ["amd64"]) for minor in range(4)]
+    made = World.begin(tmp_path, int(time.time()) - 600)
+    made.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
+    made.write(MODULE, DEFINITION.replace("IMAGE", f"docker.io/example/shop:1.0@{digests[0]}"))
+    made.write(SHOP, "")
+    made.write(STAGING, "module: shop\n")
+    deploy(made)
+    return made
+
+
+def image(world, arguments, code=0):
+    done = gitmesh("image", *arguments.split(), "--format=json", "--repo", world.mesh)
+    assert done.exit_code == code, (done.output, done.exception)
+    return validated_json("edited", done)
+
+
+def tags(world, name):
+    """Return the tags of web, worker and migrate."""
+    mesh = open_mesh(world.mesh).mesh
+    return [tag_of(each.image) for each in module_with_images(mesh, mesh.assignments[f"{name}@athens"]).runs]
+
+
+def test_set_edits_a_module_or_one_assignment(world):
+    image(world, "set staging missing", 1)
+    image(world, "set staging other/shop:1.1", 2)
+    image(world, "set staging 1.1 --unset", 2)
+    assert not changed_since(world, "HEAD")
+    image(world, "set staging 1.1 --container web")
+    assert (tags(world, "staging"), changed_since(world, "HEAD")) == (["1.1", "1.0", "1.1"], [STAGING])
+    result = image(world, "set shop 1.2")
+    assert (result["following"], result["overriding"]) == (["shop@athens"], ["staging@athens"])
+    image(world, "set shop@athens 1.2")
+    assert image(world, "set shop 1.0 --container web", 1)["following"] == []
+    image(world, "set staging --unset")
+    assert (world.mesh / STAGING).read_text() == "module: shop\n"
+
+
+@pytest.mark.system
+def test_pin_update_and_the_weekly_check_start_from_the_override(world):
+    world.edit(STAGING, ["images", "web"], "1.1")
+    assert image(world, "pin")["result"] == "resolved"
+    checked = {(each.module, each.tag) for each in running_images(open_mesh(world.mesh))}
+    assert {("shop", "1.0"), ("staging", "1.1")} == {
+        each for each in checked if each[0] in ("shop", "staging")
+    }
+    assert {each["major"] for each in image(world, "update staging")["images"]} == {"1.3"}
+    assert (tags(world, "staging"), changed_since(world, "HEAD")) == (["1.2"] * 3, [STAGING])
+
+
+def test_promotion_copies_only_a_digest_that_is_reported_healthy(world, registry, monkeypatch):
+    image(world, "set shop --from staging", 3)
+    tested = image(world, "set staging 1.1")["images"][0]["digest"]
+    deploy(world)
+    world.round()
+    registry.push("example/shop:1.1", User="moved")
+    image(world, "set staging 1.2")
+    image(world, "set gitea --from staging", 3)
+
+    status = promotion.status_of(promotion.fetch_with_reports(world.mesh, None), None)
+    node = next(each for each in status.nodes if each.node == "athens")
+    for state, reason in [
+        ("starting", Reason.STARTING),
+        ("failed", Reason.UNHEALTHY),
+        ("failed", Reason.RELEASE_FAILED),
+        ("rolled-back", Reason.ROLLED_BACK),
+        ("stopped", None),
+        ("stale", None),
+    ]:
+        conditions = [Condition("staging@athens", reason, "")] if reason else []
+        unwell = replace(node, assignments={"staging@athens": state}, conditions=conditions)
+        with monkeypatch.context() as patch:
+            patch.setattr(promotion, "status_of", Mock(return_value=replace(status, nodes=[unwell])))
+            image(world, "set shop --from staging", 3)
+    assert changed_since(world, "HEAD") == [STAGING]
+
+    image(world, "set shop --from staging")
+    promoted = open_mesh(world.mesh).mesh.assignments["shop@athens"].images
+    assert promoted == dict.fromkeys(("web", "worker"), f"1.1@{tested}")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("name", "file"), [("shop", SHOP), ("staging", STAGING)])
+def test_rollback_and_restore_change_one_assignment(world, name, file):
+    first, id_ = open_mesh(world.mesh).mesh, f"{name}@athens"
+    deploy(world, "image set shop 1.1")
+    current = open_mesh(world.mesh)
+    restored = copy_images(current, current.mesh.assignments[id_], first, first.assignments[id_])
+    assert roll_back(world, f"{name} --yes")["rollback"]["others"] == []
+    assert (tags(world, name), changed_since(world, "HEAD")) == (["1.0"] * 3, [file])
+    assert restored == {file: (world.mesh / file).read_bytes()}
+
+    deploy(world)
+    deploy(world, f"image set {id_} 1.2")
+    roll_back(world, name)
+    assert (tags(world, name), changed_since(world, "HEAD")) == (["1.0"] * 3, [file])
