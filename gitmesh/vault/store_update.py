@@ -229,6 +229,8 @@ class StoreUpdate:
         own = approved.kind is SecretKind.MADE and approved.applier is None
         if not (own and self._uses_v0_2_formats and is_bound_to_data(approved.takes, None)):
             return None
+        if self._approved_secrets.record.of(approved.assignment).disposable:
+            return None  # nodes would report the origin of every preview's key forever
         is_doubted = self._restored and value.made_at >= self._approved_secrets.head.deploy.issued
         last = self._state.keys.get(identity, KeyOrigin(identity, value.made_at, restored=is_doubted or None))
         if any(each.made == value.made_at for each in self._incoming.held.get(secret, {}).values()):

@@ -35,7 +35,7 @@ def traces(lived: Year) -> dict[str, list[str]]:
         rows = session.run("SELECT datname FROM pg_database UNION SELECT rolname FROM pg_roles")
     found = {
         "postgres": [name for (name,) in rows],
-        "vault": [*vault["secrets"], *vault.get("orphans", ())],
+        "vault": [*vault["secrets"], *vault.get("orphans", ()), *vault["keys"]],
         "nodes": [str(each) for each in world.folder.glob("nodes/**/*")],
         "deploy": b",".join(world.deployed().values()).decode().split(","),
         "main": list(world.files("refs/heads/main")),

@@ -600,6 +600,7 @@ def _secret_spec(
         takes=takes,
         by=secret.applier,
         logins=secret.logins,
+        disposable=secret.disposable,
     )
 
 

@@ -439,6 +439,8 @@ class SecretSpec(Struct, frozen=True):
     by: str | None = None
     """The provider that applies the secret; None for a module's own secret."""
     logins: tuple[str, str] | None = None
+    disposable: bool = False
+    """Whether it belongs to a preview, so that the node need not guard it against loss."""
 
     def login(self, slot: Slot) -> str | None:
         """Return the login name for `slot`, or None if the mesh assigns no logins."""

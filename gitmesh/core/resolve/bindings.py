@@ -73,6 +73,7 @@ class ResolvedSecret(Struct, frozen=True):
     own: bool = False
     of: str | None = None
     max_age: int | None = None
+    disposable: bool = False
 
 
 def runtime_fields(mesh: Mesh, binding: Binding) -> tuple[str, ...]:
@@ -326,6 +327,7 @@ def secret_of(mesh: Mesh, binding: Binding) -> ResolvedSecret | None:
         # In-place rotation uses the same login for both slots.
         logins=None if not credential.login else (both[0], both[0]) if rotation == "in-place" else both,
         max_age=_max_age(requirement, credential),
+        disposable=binding.consumer.disposable is not None,
     )
 
 
@@ -409,6 +411,7 @@ def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
         rotation="never" if fixed else "in-place",
         handed=(named or _handed_name(mesh, consumer, requirement)) if handed else None,
         own=True,
+        disposable=consumer.disposable is not None,
         max_age=None
         if fixed or binding.contract.credential is None
         else _max_age(requirement, binding.contract.credential),

@@ -246,8 +246,8 @@ def _read_disputed(files: Mapping[str, bytes]) -> list[str] | None:
 
 
 def _is_data_bound(spec: SecretSpec) -> bool:
-    """Return whether existing data depends on the secret's value, as with an encryption key."""
-    return is_bound_to_data(spec.takes, spec.by)
+    """Return whether lasting data depends on the secret's value, as with an encryption key."""
+    return is_bound_to_data(spec.takes, spec.by) and not spec.disposable
 
 
 def _conflicting_secrets(
