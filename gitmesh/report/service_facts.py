@@ -25,6 +25,7 @@ class ServiceFacts(Struct, frozen=True):
     newer: Mapping[str, ImageFinding] = field(default_factory=dict)
     """The findings of the weekly image check, by container."""
     environment: str = PRODUCTION
+    instance_of: str | None = None
 
     def describe_updates(self) -> str:
         """Return the newer tags, or an empty string."""
@@ -61,6 +62,7 @@ def service_facts(declarations: Iterable[DeclarationOutline], record: Record) ->
             tuple(urls.get(id_, ())),
             {name: each.image for name, each in spec.containers.items()},
             environment=record.of(id_).environment or PRODUCTION,
+            instance_of=record.of(id_).instance_of,
         )
         for id_, spec in specs.items()
     }

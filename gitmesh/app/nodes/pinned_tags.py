@@ -13,7 +13,6 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.edited_tags import TagHistory, confirmation_key
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.image_overrides import pin_of
 from gitmesh.repo.git.approved_commit import fetch_deployed
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError
@@ -39,11 +38,10 @@ def with_pinned_tags(status: MeshStatus, checkout: Checkout) -> MeshStatus:
 
     services = {}
     for id_, facts in status.services.items():
-        service, pinned = checkout.mesh.assignments.get(id_), {}
-        module = service.source_module if service else module_of(id_)
+        module, pinned = facts.instance_of or module_of(id_), {}
         for image in facts.images.values():
-            if service and pin_of(image) in service.images.values():
-                continue  # the module's history says nothing about an assignment's own tag
+            if not history.has_pinned(module, image):
+                continue  # an assignment's `images` may give the module's digest another tag
             earlier = history.earlier_tag(module, image)
             if earlier and (module, confirmation_key(image)) not in confirmations():
                 pinned[image] = earlier

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.definition.checker import module_refusal
+from gitmesh.core.model.image_overrides import pin_of
 from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.repo.git.log import added_lines
@@ -25,21 +26,27 @@ class TagHistory:
 
     def __init__(self, clone: Path, *tips: str) -> None:
         self._first: dict[tuple[str, str, str], list[str]] = {}
+        self._pinned: set[tuple[str, str]] = set()
         for path, lines in added_lines(clone, tips, _DEFINITIONS, "@sha256:"):
             if folder := _MODULE_FOLDER.match(path):
                 added: dict[tuple[str, str, str], list[str]] = {}
                 for image in _PINNED_IMAGE.findall("\n".join(lines)):
-                    added.setdefault(_pin_of(folder[1], image), []).append(tag_of(image))
+                    self._pinned.add((folder[1], pin_of(image)))
+                    added.setdefault(_digest_key(folder[1], image), []).append(tag_of(image))
                 for pin, tags in added.items():
                     self._first.setdefault(pin, tags)
 
+    def has_pinned(self, module: str, image: str) -> bool:
+        """Return whether the module ever had the image's tag with its digest."""
+        return (module, pin_of(image)) in self._pinned
+
     def earlier_tag(self, module: str, image: str) -> str | None:
         """Return the tag with which the image's digest was pinned, if the image now has another tag."""
-        tags = self._first.get(_pin_of(module, image))
+        tags = self._first.get(_digest_key(module, image))
         return tags[0] if tags and tag_of(image) not in tags else None
 
 
-def _pin_of(module: str, image: str) -> tuple[str, str, str]:
+def _digest_key(module: str, image: str) -> tuple[str, str, str]:
     return module, repository(image), image.partition("@")[2]
 
 

@@ -89,6 +89,7 @@ def test_pin_update_and_the_weekly_check_start_from_the_override(world):
     assert (tags(world, "staging"), changed_since(world, "HEAD")) == (["1.2"] * 3, [STAGING])
 
 
+@pytest.mark.system
 def test_promotion_copies_only_a_digest_that_is_reported_healthy(world, registry, monkeypatch):
     image(world, "set shop --from staging", 3)
     tested = image(world, "set staging 1.1")["images"][0]["digest"]
