@@ -109,7 +109,6 @@ EVERYDAY = {
     "hand": "Supply a secret, such as a password or API key.",
     "image": "Pin and update container images.",
     "sync": "Deploy main now and wait until it is healthy.",
-    "preview": "Run a pull request's image as a disposable service.",
     "rollback": "Return a service to its previous configuration.",
     "stop": "Stop a service, keeping its data.",
     "resume": "Start a stopped or paused service.",
