@@ -136,3 +136,15 @@ def test_rollback_and_restore_change_one_assignment(world, name, file):
     deploy(world, f"image set {id_} 1.2")
     roll_back(world, name)
     assert (tags(world, name), changed_since(world, "HEAD")) == (["1.0"] * 3, [file])
+
+
+@pytest.mark.system
+def test_a_version_goes_from_a_preview_to_production(world):
+    world.edit(STAGING, ["environment"], "staging")
+    deploy(world, "image set staging 1.1", "preview staging 12 1.2")
+    for target, source in [("staging", "staging-pr-12"), ("shop", "staging")]:
+        world.round()
+        deploy(world, f"image set {target} --from {source}")
+        assert tags(world, target) == ["1.2"] * 3
+    roll_back(world, "shop")
+    assert (tags(world, "shop"), changed_since(world, "HEAD")) == (["1.0"] * 3, [SHOP])
