@@ -110,7 +110,8 @@ def upgrade(installation: Installation, id_: str, now: int, progress: Callable[[
                 progress(
                     "a commit already sets `moved`, so the old server will not restart if the upgrade fails"
                 )
-            part = Part(name, *(Endpoint(Storage.CLUSTER, node.name, each.location) for each in (old, new)))
+            old_end, new_end = (Endpoint(Storage.CLUSTER, node.name, each.location) for each in (old, new))
+            part = Part(name, old_end, new_end)
             transfer = Transfer(id=_TEMPORARY_ID, as_=filled.spec.as_, assignment=id_, parts=(part,))
             owner = MeshOwner(bundle.declaration.mesh, bundle.declaration.name)
             target = _ManualUpgrade(root, IsolatedServers(root, owner, _TEMPORARY_ID, old, new), progress)
