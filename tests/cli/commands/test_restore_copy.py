@@ -135,6 +135,7 @@ def test_copy_has_the_directory_database_and_bucket(site):
             return [row[0] for row in session.run(statement) or ()]
 
     sql(APP, "notes_athens", "CREATE TABLE notes AS SELECT 1 AS n")
+    sql(APP, "notes_athens", "GRANT CONNECT ON DATABASE notes_athens TO notes_athens_a")
     objects.put_object("notes-athens", "real", BytesIO(b"1"), 1)
     objects.put_object(dns_label(identity), "test", BytesIO(b"2"), 1)
     note(world).write_text("real")
