@@ -79,7 +79,7 @@ containers:
           actions: {ENABLED: 'false'}
           cron.update_checker: {ENABLED: 'false'}
     mounts: {/data: data}
-    reload: {only: consumers, command: [sh, -c, 'sqlite3 -bail /data/sso.db < /opt/mesh/clients.sql']}
+    reload: {only: consumers, command: [sh, -c, 'test ! -e /data/sso.db || sqlite3 -bail /data/sso.db < /opt/mesh/clients.sql']}
     health:
       command: [curl, -fsS, --unix-socket, /data/socket/http.sock, 'http://localhost/api/healthz']
       within: 10m
