@@ -30,6 +30,7 @@ from gitmesh.app.workspace.assign import (
     AssignPrompter,
     assignable_module,
     complete_assignment,
+    default_environment,
     draft_assignment,
 )
 from gitmesh.app.workspace.assignment_draft import set_default_names
@@ -37,6 +38,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, reads_current_definitions, shipped_modules
 from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
 from gitmesh.catalogue.listing import list_entries
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import PRODUCTION, Module, Node
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.model.route import FORWARD_AUTH, with_sign_in
@@ -106,14 +108,8 @@ class Addition(Struct, frozen=True):
         )
         # Drafted assignments start from the working tree, so they include its edits.
         drafted = {id_} | (after.mesh.assignments.keys() - self.head.mesh.assignments.keys())
-        if lost := sorted(
-            overwritten
-            - {
-                after.mesh.assignments[each].at.file
-                for each in drafted
-                if not after.mesh.assignments[each].spread
-            }
-        ):
+        drafted_files = {f"assignments/{node_of(each)}/{module_of(each)}.yaml" for each in drafted}
+        if lost := sorted(overwritten - drafted_files):
             raise CommandError(
                 f"adding {self.name} would overwrite uncommitted changes in {', '.join(lost)}\n"
                 "commit or undo them first",
@@ -134,7 +130,7 @@ class Addition(Struct, frozen=True):
             base = base.with_files(copy_spreads(base, self.source, self.listener.progress))
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
         if id_ not in self.head.mesh.assignments or self.wishes != AssignOptions():
-            wishes = self.wishes if id_ in base.mesh.assignments else self._with_defaults(base, module)
+            wishes = self.wishes if id_ in base.mesh.assignments else self._with_defaults(base, module, node)
             draft, _ = draft_assignment(base, module, node, wishes)
             for contract in sorted(set(_unprovided(draft.after(), id_).values())):
                 draft.checkout = self._with_provider(draft.checkout, contract, node)
@@ -148,17 +144,20 @@ class Addition(Struct, frozen=True):
         return node, self._with_secrets(base, id_)
 
     def _environment(self, node: str) -> str:
-        written = self.tree.mesh.assignments.get(f"{self.name}@{node}")
-        return self.wishes.environment or (written.environment if written else PRODUCTION)
+        return self.wishes.environment or default_environment(self.tree, self.name, node)
 
     def _check_same_environment(self, id_: str) -> None:
         """Refuse to take an existing service out of its environment, which a forgotten --instance would."""
         existing, wanted = self.head.mesh.assignments.get(id_), self.wishes.environment
-        if existing and wanted not in (None, existing.environment):
-            raise UsageError(
-                f"{id_} already runs in `{existing.environment}`\nto run it in `{wanted}` too:",
-                f"gitmesh add {self.source} --instance {self.source}-{wanted} --environment {wanted}",
-            )
+        if existing is None or wanted in (None, existing.environment):
+            return
+        problem, instance = f"{id_} already runs in `{existing.environment}`", f"{self.source}-{wanted}"
+        if self.name == instance:
+            raise UsageError(f"{problem}\nto change that:", f"gitmesh assign {id_} --environment {wanted}")
+        raise UsageError(
+            f"{problem}\nto run it in `{wanted}` too:",
+            f"gitmesh add {self.source} --instance {instance} --environment {wanted}",
+        )
 
     def _loaded_module(self, base: Checkout) -> Module:
         """Return the module. If it is invalid and its contracts are outdated, suggest their update."""
@@ -171,16 +170,17 @@ class Addition(Struct, frozen=True):
         module = assignable_module(base, self.source)
         return module if self.name == self.source else module.as_instance(self.name)
 
-    def _with_defaults(self, base: Checkout, module: Module) -> AssignOptions:
+    def _with_defaults(self, base: Checkout, module: Module, node: str) -> AssignOptions:
         """Return a new assignment's options, with automatic wiring and the seats that only it can hold."""
         mesh, wishes = base.mesh, self.wishes
-        taken = {
-            seat for each in mesh.modules.values() for seat in each.seats if base.assignments_of(each.name)
+        rivals = {
+            each.module for each in mesh.assignments.values() if each.environment == PRODUCTION or each.holds
         }
+        taken = {seat for each in mesh.modules.values() if each.name in rivals for seat in each.seats}
         seats = (each for each in module.seats if each not in (*taken, *GUARDED_SEATS))
         if wishes.auto_use is None and reads_current_definitions(mesh):
             wishes = replace(wishes, auto_use=True)
-        if wishes.environment not in (None, PRODUCTION):
+        if self._environment(node) != PRODUCTION:
             return wishes
         if wishes.shared is None and FORWARD_AUTH in module.provides and mesh.environments() - {PRODUCTION}:
             wishes = replace(wishes, shared=True)
@@ -292,7 +292,7 @@ class Addition(Struct, frozen=True):
         """Return the reason why the node cannot run the module, or an empty string if it can."""
         if why := _why_unavailable(node):
             return why
-        draft, _ = draft_assignment(base, module, node.name, self._with_defaults(base, module))
+        draft, _ = draft_assignment(base, module, node.name, self._with_defaults(base, module, node.name))
         set_default_names(draft, f"{self.name}@{node.name}")
         unprovided = _unprovided(draft.after(), f"{self.name}@{node.name}")
         pins = pin_displaced_consumers(self.head, draft.after(), f"{self.name}@{node.name}")

@@ -74,8 +74,10 @@ def update_assignments(
     after = checkout.with_files(changes)
     found: dict[str, bytes | None] = {}
     off = _optional_requirements(after, module) - _optional_requirements(checkout, module)
-    for each in checkout.assignments_of(module):
-        draft = AssignmentDraft.of(after, module, each.node)
+    for each in checkout.services_running(module):
+        if each.disposable:  # a preview inherits its template's settings
+            continue
+        draft = AssignmentDraft.of(after, each.module, each.node)
         before = draft.blob
         for name in sorted(off & each.pins.keys() - {*each.uses}):
             draft.drop(["pins", name])

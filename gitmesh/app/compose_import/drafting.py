@@ -111,7 +111,7 @@ def draft_for_mesh(
             f"modules/{module} was not changed, because importing partly readable files would move its "
             f"route away from port {port}"
         )
-    nodes = {node, *(each.node for each in checkout.assignments_of(module))}
+    nodes = {node, *(each.node for each in checkout.services_running(module))}
     _note_incompatible_images(
         project, drafted, images, [each for each in checkout.mesh.nodes.values() if each.name in nodes]
     )

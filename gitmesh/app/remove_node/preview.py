@@ -112,10 +112,13 @@ def _node_conflicts(removal: Removal) -> Iterator[str]:
     if new.successor:
         yield f"{new.name} is being removed itself"
     for id_ in removal.services:
-        if (target := removal.target_of(id_)) in mesh.assignments:
+        target = mesh.assignments.get(removal.target_of(id_))
+        keep_both = f"to keep both: gitmesh move {id_} OTHER-NODE --sync"
+        if target and target.environment != mesh.assignments[id_].environment:
+            yield f"{target.id} already exists in the environment `{target.environment}`; {keep_both}"
+        elif target:
             yield (
-                f"{target} already exists, and a node runs a module only once; "
-                f"to keep both: gitmesh move {id_} OTHER-NODE --sync; "
+                f"{target.id} already exists, and each service on a node needs its own name; {keep_both}; "
                 f"to continue without the data of {id_}: {_removal_commands(removal, id_)}"
             )
     callers = [

@@ -77,7 +77,8 @@ class Removal(Struct, frozen=True):
         for each in self.assignments:
             provisions = mesh.modules[each.module].provides.values()
             is_server = bool(provisions) and all(map(is_dumped, provisions))
-            if is_server and not each.spread and self.target_of(each.id) in mesh.assignments:
+            target = mesh.assignments.get(self.target_of(each.id))
+            if is_server and not each.spread and target and target.environment == each.environment:
                 found.append(each.id)
         return found
 

@@ -102,7 +102,7 @@ def whole_module(checkout: Checkout, name: str) -> str:
     if "@" not in name:
         return name
     module = require_assignment(checkout, name).module
-    if others := [each.id for each in checkout.assignments_of(module) if each.id != name]:
+    if others := [each.id for each in checkout.services_running(module) if each.id != name]:
         raise UsageError(
             f"this change to {name} would also apply to {first_and_more(others)}\n"
             f"to change them all, pass `{module}` without a node"

@@ -8,6 +8,7 @@ from itertools import product
 from typing import NoReturn, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.workspace.arguments import (
@@ -117,6 +118,8 @@ def draft_assignment(
     id_, is_new = f"{module.name}@{node}", not draft.blob
     if is_new and module.derived_from:
         draft.put(["module"], module.derived_from)
+        if options.environment is None:
+            options = replace(options, environment=default_environment(checkout, module.name, node))
     for key, value, default in (
         ("environment", options.environment, PRODUCTION),
         ("shared", options.shared, False),
@@ -157,6 +160,19 @@ def draft_assignment(
         name, where = _split_option_pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
         draft.put(["place", name], parse_place(module, name, where))
     return draft, fresh_notes
+
+
+def default_environment(checkout: Checkout, name: str, node: str) -> str:
+    """Return the service's environment. An instance keeps it on further nodes, and when it is added again."""
+    id_, record = f"{name}@{node}", checkout.record
+    if written := checkout.mesh.assignments.get(id_):
+        return written.environment
+    with_data = {each.as_ for each in record.orphans.values() if each.assignment == id_}
+    removed = [entry for as_, entry in record.unassigned.items() if as_ in with_data]
+    for entry in (record.of(id_), *removed):
+        if entry.instance_of:
+            return entry.environment or PRODUCTION
+    return next((each.environment for each in checkout.assignments_of(name) if each.instance_of), PRODUCTION)
 
 
 def complete_assignment(

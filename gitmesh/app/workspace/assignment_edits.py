@@ -203,19 +203,17 @@ def _without_unused_secrets(edit: MeshEdit, module: Module, key: str) -> MeshEdi
     names = {each.secret for each in settings if each.key.text == key and each.secret}
     if is_secret_parameter(before.mesh, module, key):
         names = {str(each.values.get(key)) for each in before.services_running(module.name)}
-    files = {**before.files, **edit.changes} if names else {}
-    unused = {
-        f"handed/{name}.yaml": None
-        for name in names & before.mesh.handed.keys()
-        # A name such as `gitea@athens.relay` is read without being mentioned.
-        if "@" not in name
-        if not any(
-            re.search(rb"\b%s(?![\w-])" % name.encode(), blob)
-            for path, blob in files.items()
-            if blob and not path.startswith("handed/")
-        )
-    }
-    return replace(edit, changes={**edit.changes, **unused})
+    changes = dict(edit.changes)
+    # A name such as `gitea@athens.relay` is read without being mentioned.
+    for name in sorted(each for each in names & before.mesh.handed.keys() if "@" not in each):
+        removal: dict[str, bytes | None] = {f"handed/{name}.yaml": None}
+        if name in before.mesh.shared_secrets:
+            removal |= share_secret(before.with_files(changes), name, shared=False).changes
+        files = {**before.files, **changes, **removal}
+        texts = (blob for path, blob in files.items() if blob and not path.startswith("handed/"))
+        if not any(re.search(rb"\b%s(?![\w-])" % name.encode(), each) for each in texts):
+            changes |= removal
+    return replace(edit, changes=changes)
 
 
 def _check_label(mesh: Mesh, label: str | None) -> None:

@@ -82,6 +82,7 @@ def _unassigned_entry(id_: str, entry: AssignmentRecord) -> AssignmentRecord:
         returns=entry.returns,
         awaited=entry.awaited,
         unused=entry.unused,
+        environment=entry.environment,
         instance_of=entry.instance_of,
     )
 

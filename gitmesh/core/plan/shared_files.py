@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import registry_of
-from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind, Requirement, ValueLayers
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, ProviderKind, Requirement, ValueLayers
 from gitmesh.core.model.refusal import At
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.plan.compare import differing_keys
@@ -141,11 +141,14 @@ def _environment_changes(old: Resolution, new: Resolution) -> Iterator[SharedCha
     """Yield the services and secrets whose environments change, which may alter no declaration."""
     # By identity, so that a move or rename in the same commit does not hide the change.
     earlier = {old.record.of(id_).as_: each for id_, each in old.mesh.assignments.items()}
+    environments = {as_: each.environment or PRODUCTION for as_, each in old.record.unassigned.items()}
+    environments |= {as_: each.environment for as_, each in earlier.items()}
     touched: dict[str, list[AffectedAssignment]] = {}
     for id_, each in new.mesh.assignments.items():
-        before = earlier.get(new.record.of(id_).as_)
-        if before and before.environment != each.environment:
-            why = f"takes its data and secrets from {before.environment} to {each.environment}"
+        identity = new.record.of(id_).as_
+        before, environment = earlier.get(identity), environments.get(identity, each.environment)
+        if environment != each.environment:
+            why = f"takes its data and secrets from {environment} to {each.environment}"
             touched.setdefault(f"{each.at.file} environment: {each.environment}", []).append(
                 AffectedAssignment(id_, why)
             )

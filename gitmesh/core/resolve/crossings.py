@@ -94,7 +94,8 @@ def _own_secret_fix(mesh: Mesh, reader: Binding, secret: str) -> Fix:
     consumer, name = reader.consumer, reader.requirement.name
     module, environment = consumer.source_module, consumer.environment
     if client_settings(reader.contract):
-        return Fix(f"set the service's own `{name}.client-id` and `{name}.client-secret`")
+        meanwhile = f"; until then, pass `--without {name}`" if reader.requirement.optional else ""
+        return Fix(f"set the service's own `{name}.client-id` and `{name}.client-secret`{meanwhile}")
     if reader.contract.name != "secret":
         return Fix(f"give `{environment}` its own provider, because {reader.by} passes the secret on")
 

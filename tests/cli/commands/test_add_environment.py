@@ -5,6 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.compose_import.assignments import update_assignments
+from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.earlier_config import with_earlier_config
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.refusal import Code
@@ -113,3 +118,94 @@ def test_secret_that_a_shared_provider_passes_on_must_be_shared(world, monkeypat
 def test_plan_shows_a_new_environment_that_changes_no_container():
     run("assign postgres@sparta --environment staging --shared")
     assert "environment: staging" in run("plan").stdout
+
+
+@pytest.fixture
+def staging(world, in_mesh):
+    """Write staging's application and database server, without committing them."""
+    run("assign caddy@delphi --shared")
+    world.write("assignments/athens/db.yaml", "module: postgres\nenvironment: staging\n")
+    settings = "module: gitea\nenvironment: staging\nvalues: {web.name: trial.example.org}\n"
+    world.write("assignments/athens/trial.yaml", settings)
+
+
+@pytest.mark.usefixtures("staging")
+def test_instance_keeps_its_environment_on_another_node():
+    run("assign trial@sparta --set web.name=second.example.org")
+    assert open_mesh(None).resolve()[0].bindings["trial@sparta", "database"].by == "db@athens"
+
+
+@pytest.mark.usefixtures("staging")
+def test_removed_instance_returns_to_its_environment(world):
+    upgrade(world)
+    run("remove trial")
+    upgrade(world)
+    prepare(world)
+    run("add gitea --instance trial --node athens --yes")
+    assert committed(world).bindings["trial@athens", "database"].by == "db@athens"
+
+
+@pytest.mark.usefixtures("staging")
+def test_moves_between_nodes_keep_environments_apart(world):
+    world.write("assignments/delphi/postgres.yaml", "environment: test\nshared: true\n")
+    upgrade(world)
+    before = open_mesh(None)
+    assert Removal.of(before, "sparta", "delphi").databases == {}
+
+    lost = list(plan_lost_services(before, "sparta", ["athens"], lambda _: None, is_intact=True))
+    recovered = before.with_files(restore_services(before, lost))
+    for after in (recovered, Removal.of(before, "athens", "sparta").with_services_moved()):
+        bindings = after.resolve()[0].bindings
+        assert bindings["trial@sparta", "database"].by == "db@sparta"
+        assert bindings["gitea@sparta", "database"].by == "postgres@sparta"
+
+
+@pytest.mark.usefixtures("staging")
+def test_shared_secret_can_be_replaced_and_removed():
+    run("set gitea env.TOKEN --secret --mesh", "first")
+    run("hand gitea-token --shared")
+    run("set gitea env.TOKEN --secret --mesh", "second")
+    assert not refusals()
+    run("set gitea env.TOKEN --unset --mesh")
+    mesh = open_mesh(None).mesh
+    assert "gitea-token" not in (*mesh.handed, *mesh.shared_secrets)
+
+
+@pytest.mark.usefixtures("staging")
+def test_shared_value_for_one_service_is_refused_beside_an_instance():
+    run("set gitea@athens env.LEVEL=debug --mesh", status=2)
+
+
+@pytest.mark.usefixtures("staging")
+def test_rollback_restores_only_its_own_environments_values(world):
+    world.write("values/gitea.yaml", "environments: {staging: {env.A: old}, production: {env.A: old}}\n")
+    earlier = open_mesh(None)
+    world.write("values/gitea.yaml", "environments: {staging: {env.A: new}, production: {env.A: new}}\n")
+    restored = with_earlier_config(open_mesh(None), earlier, earlier.mesh.assignments["trial@athens"])
+    values = restored.mesh.values["gitea"].environments
+    assert values == {"staging": {"env.A": "old"}, "production": {"env.A": "new"}}
+
+
+@pytest.mark.usefixtures("staging")
+def test_import_disables_an_instances_route(world):
+    path = "modules/gitea/module.yaml"
+    run("pin trial web caddy@delphi")
+    world.edit(path, ["requires", "extra"], {"module": "route", "as": "b", "upstream": "${http:address}"})
+    run("pin trial extra caddy@delphi")
+    before = open_mesh(None)
+    world.edit(path, ["requires", "extra", "optional"], True)
+    changes = update_assignments(before, "gitea", {path: Path(path).read_bytes()})
+    assert before.with_files(changes).mesh.assignments["trial@athens"].pins.keys() == {"web"}
+
+
+@pytest.mark.usefixtures("staging")
+def test_production_added_after_staging_gets_seats_and_shares_sign_on(world):
+    git(world.mesh, "rm", "-q", "assignments/athens/gitea.yaml", "assignments/sparta/postgres.yaml")
+    for path, blob in bundled_module("sso").items():
+        world.write(path, blob.decode())
+    prepare(world)
+    run("add postgres --node sparta --yes")
+    run("add sso --node delphi --yes")
+    after = committed(world)
+    assert after.holders["mesh-store"] == "postgres@sparta"
+    assert after.mesh.assignments["sso@delphi"].shared

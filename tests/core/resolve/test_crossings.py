@@ -75,6 +75,12 @@ def test_changed_environment_moves_no_data_and_is_planned():
     assert "move-data" in [each.verb for each in plan.kept]
 
 
+def test_plan_shows_that_removed_data_returns_in_another_environment():
+    removed = accepted(SHARED, accepted(trial(environment="production") | SHARED).record)
+    plan = plan_mesh(removed, accepted(trial() | SHARED, removed.record))
+    assert "trial@sparta" in [each.assignment for cause in plan.causes for each in cause.touches]
+
+
 def test_environment_value_changes_only_its_services():
     files = trial() | OWN
     before = accepted(files | {"values/app.yaml": "mesh: {workers: 8}"})
