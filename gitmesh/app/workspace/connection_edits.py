@@ -8,11 +8,12 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.isolation import NO_OUTBOUND, Isolation
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.reference import references
-from gitmesh.core.resolve.connections import outbound_problem, target_problem
+from gitmesh.core.resolve.connections import target_problem
 
 _KEYS = ("connects", "connects+", "connects-", "outbound", "outbound+", "outbound-")
 _EVERYWHERE = ("0.0.0.0/0", "::/0")
@@ -91,7 +92,7 @@ def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
     for entry in entries:
         if not entry:
             raise UsageError(f"`{name}` has an empty entry\n  to remove the key, pass --unset {name}")
-        if name == "outbound" and (problem := outbound_problem(entry)):
+        if name == "outbound" and (problem := address_range_problem(entry)):
             raise UsageError(f"outbound: `{entry}`: {problem}\n  or pass outbound=none or outbound=any")
         if name == "connects" and (found := target_problem(mesh, entry)):
             message, fix = found

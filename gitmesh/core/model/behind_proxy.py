@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from ipaddress import ip_interface, ip_network
+from ipaddress import ip_network
 
 from msgspec.structs import replace
 
+from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.mesh import Assignment, Mesh, Module
 
 BEHIND_PROXY = "behind-proxy"
@@ -25,16 +26,10 @@ without it comes from the proxy itself."""
 
 def range_problem(text: str) -> str | None:
     """Return why `text` cannot be the address range of a proxy, or None."""
-    try:
-        given = ip_interface(text)
-    except ValueError:
-        given = None
-    if given is None or "%" in text:
-        return "expected an IP address, or a network such as 172.17.0.0/16"
-    if not given.network.prefixlen:
+    if problem := address_range_problem(text):
+        return problem
+    if not ip_network(text).prefixlen:
         return "this range would let every client forge its address"
-    if given.ip != given.network.network_address:
-        return f"write either the address {given.ip} or the network {given.network}"
     return None
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from ipaddress import ip_interface
 
 from gitmesh.core.definition.checker import suggest
+from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.format_keys import KeyScope
 from gitmesh.core.model.isolation import Destination, Isolation, ServiceTarget, parse_target
 from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind
@@ -86,19 +86,6 @@ def target_problem(mesh: Mesh, text: str) -> tuple[str, Fix] | None:
     return None
 
 
-def outbound_problem(text: str) -> str | None:
-    """Return why `text` cannot be an entry of `outbound`, or None."""
-    try:
-        given = ip_interface(text)
-    except ValueError:
-        given = None
-    if given is None or "%" in text:
-        return "expected an IP address, or a network such as 192.168.1.0/24"
-    if given.ip != given.network.network_address:
-        return f"write either the address {given.ip} or the network {given.network}"
-    return None
-
-
 def check_connections(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse malformed entries, and keys that the mesh's formats lack."""
     mesh, gate = draft.mesh, draft.key_gate
@@ -114,7 +101,7 @@ def check_connections(draft: ResolutionDraft) -> Iterator[Refusal]:
             if parse_target(text) is None:
                 yield _entry_refusal(each, "connects", index, _TARGET_FORMS)
         for index, text in enumerate(each.outbound or ()):
-            if problem := outbound_problem(text):
+            if problem := address_range_problem(text):
                 yield _entry_refusal(each, "outbound", index, problem)
 
 
