@@ -10,6 +10,7 @@ import shutil
 import pytest
 
 from gitmesh.host.pull.image_check import STATE_FILE
+from tests.apps.images.registry import IMAGES
 from tests.apps.scenarios.registry import AGE_IMAGES
 from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
 from tests.lab.image import Image
@@ -21,10 +22,7 @@ from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 HOST, SPARE = "registry.example.org", "thebes"
-REGISTRY = Image(
-    programs=["/usr/bin/docker-registry", "/usr/bin/flock", "/usr/bin/comm"],
-    files={"usr/bin/registry": '#!/bin/sh\nexec docker-registry "$@"\n'},
-)
+REGISTRY = IMAGES["docker.io/library/registry"]
 SHOP = f"""\
 module: shop
 requires:
@@ -61,14 +59,19 @@ def booted(tmp_path_factory):
         )
         run_on_laptop(booted, f"echo {booted.addresses[SERVER]} {HOST} >> /etc/hosts")
         run_on_laptop(booted, f"{START} --isolation enforce --yes")
-        password = password_in(run(booted, "gitmesh add registry --yes"))
-        for tag in "123":
-            Image(files={"version": tag}).write(home / tag)
-            run(booted, f"skopeo copy --dest-creds push:{password} dir:../{tag} docker://{HOST}/shop:{tag}")
-        (home / "example/modules/shop").mkdir()
-        (home / "example/modules/shop/module.yaml").write_text(SHOP)
-        run(booted, "gitmesh image set shop 1 && gitmesh add shop --yes")
         yield booted
+
+
+def test_pushed_image_runs(booted):
+    home = booted[LAPTOP].home
+    password = password_in(run(booted, "gitmesh add registry --yes"))
+    for tag in "123":
+        Image(files={"version": tag}).write(home / tag)
+        run(booted, f"skopeo copy --dest-creds push:{password} dir:../{tag} docker://{HOST}/shop:{tag}")
+    (home / "example/modules/shop").mkdir()
+    (home / "example/modules/shop/module.yaml").write_text(SHOP)
+    run(booted, "gitmesh image set shop 1 && gitmesh add shop --yes")
+    assert started_versions(booted[SERVER]) == "1"
 
 
 def test_release_after_a_rotation_does_not_restart_the_registry(booted):

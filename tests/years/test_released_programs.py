@@ -126,6 +126,8 @@ def test_oldest_release_that_gets_the_current_modules_accepts_them(tmp_path_fact
     world.edit("mesh.yaml", ["gitmesh"], V0_3)
     settings = {"mesh.yaml": (world.mesh / "mesh.yaml").read_bytes()}
     for path, blob in readable_by(settings, release_files()).items():
+        if path.startswith("modules/registry/"):
+            continue  # `add` refuses it with `release-needed`
         world.write(path, re.sub(r"(?m)^( +image: [^@\s]+)(?=\s)", rf"\1@sha256:{'a' * 64}", blob.decode()))
     world.commit_push()
     checked = program.run("check", "--repo", world.mesh, "--format=json")
