@@ -15,7 +15,7 @@ from gitmesh.app.workspace.close_previews import update_purge_requests
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_overrides import image_owners
-from gitmesh.core.model.mesh import PRODUCTION, Assignment
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Module
 from gitmesh.core.model.preview import preview_name
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.resolve.resolver import Resolution
@@ -41,10 +41,14 @@ def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: i
     return MeshEdit(checkout, changes, [f"{name}@{node}"], [f"{name} expires at {expires}"])
 
 
+def serving_image(module: Module) -> str | None:
+    return next((each.image for each in module.containers.values() if each.publish), None)
+
+
 def pin_preview_images(checkout: Checkout, template: Assignment, tag: str) -> dict[str, str]:
     """Look up `tag` for the image of the first container that publishes a port. Sidecars keep theirs."""
     module = require_module(checkout.mesh, template.module)
-    serving = next((each.image for each in module.containers.values() if each.publish), None)
+    serving = serving_image(module)
     sharing = [name for name, each in image_owners(module).items() if each.image == serving]
     lines, lookup = select_for_tag(checkout, template.id, tag, sharing)
     found = look_up_images(checkout, lines, lookup, lambda _: None)

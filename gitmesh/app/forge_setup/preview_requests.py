@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from gitmesh.app.ci.files import render_template
+from gitmesh.app.previews import serving_image
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.declaration import qualify_image
-from gitmesh.core.model.mesh import PRODUCTION, Mesh
+from gitmesh.core.model.image_versions import repository
+from gitmesh.core.model.mesh import PRODUCTION, Mesh, Module
 from gitmesh.core.model.preview import PreviewCi
 from gitmesh.forge.base import Forge, ForgePlan
 from gitmesh.forge.settings import plan_creation
@@ -44,7 +45,7 @@ def find_preview_obstacle(checkout: Checkout, origin: Forge, ci: PreviewCi) -> s
     if (found := requests.repository()) and not found.private:
         return f"anyone could request a preview\nmake {requests.url} private"
     if not origin.is_writable_by(ci.account):
-        return f"{ci.account} cannot push\ngive that account write access to {origin.url}"
+        return f"{ci.account} cannot push\ngive it write access to {origin.url}, and accept any invitation"
     return None
 
 
@@ -52,6 +53,10 @@ def plan_preview_requests(mesh: Mesh, origin: Forge, ci: PreviewCi) -> ForgePlan
     """Plan the repository, its workflow, and the workflow that applications copy."""
     requests, kind = requests_repository(origin), origin.kind
     yield from plan_creation(requests)
+    if kind == "gitea":
+        # A reader's pull request brings its own workflow, which older versions run with secrets on a review.
+        wanted = {"has_pull_requests": False}
+        yield from requests.plan_values("protection", "disable pull requests", ("PATCH", ""), wanted)
     yield from requests.plan_ci(enabled=True)
     workflow = render_template(
         "preview-requests.yml",
@@ -65,7 +70,7 @@ def plan_preview_requests(mesh: Mesh, origin: Forge, ci: PreviewCi) -> ForgePlan
         "preview-application.yml",
         kind,
         service=ci.services[0],
-        image=_first_image_repository(mesh, ci.services[0]),
+        image=_image_repository(mesh.modules[ci.services[0]]),
         requests=f"{requests.api_url}{requests.path}/issues",
     )
     yield from requests.plan_file(APPLICATION_WORKFLOW, example)
@@ -75,11 +80,10 @@ def manual_preview_steps(requests: Forge, ci: PreviewCi) -> list[str]:
     steps = [f"store a token of {ci.account} as the Actions secret MESH_TOKEN of {requests.url}"]
     if requests.kind == "gitea":
         steps.append(f"register a runner with the label {_RUNNERS['gitea']} for only that repository")
+        steps.append("register the application's runner for only its own repository, on another machine")
     return [*steps, f"copy its {APPLICATION_WORKFLOW} to the application's repository ({_GUIDE})"]
 
 
-def _first_image_repository(mesh: Mesh, service: str) -> str:
-    for container in mesh.modules[service].containers.values():
-        prefix, _, name = qualify_image(container.image).partition("@")[0].rpartition("/")
-        return f"{prefix}/{name.partition(':')[0]}"
-    return ""
+def _image_repository(module: Module) -> str:
+    image = serving_image(module) or next((each.image for each in module.containers.values()), "")
+    return repository(image)
