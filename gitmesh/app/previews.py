@@ -67,9 +67,9 @@ def _check_template(template: Assignment) -> None:
             f"{template.id} serves production, so it cannot have previews",
             f"gitmesh add {module} --instance {module}-staging --environment staging",
         )
-    if template.holds or template.grants or template.place:
+    if template.holds:
         raise RefusedError(
-            f"{template.at.file} sets `holds`, `grants` or `place`, which a preview cannot have",
+            f"{template.id} holds a seat, so it cannot have previews",
             "gitmesh explain preview-refused",
         )
 

@@ -81,6 +81,8 @@ class MeshRecovery(Struct, frozen=True):
         if minutes != 0:
             self._announce("Wait until the services are running.")
             ids = [each.target for each in self.plan.services if not (each.missing or each.stranded)]
+            previews = {id_ for id_, each in self._open().mesh.assignments.items() if each.disposable}
+            ids = [id_ for id_ in ids if id_ not in previews]  # a pull request's image may never start
             if not await_restore(self.folder, ids, minutes, on_waiting):
                 raise CommandError(f"main needs approval\nin {self.folder}, run: gitmesh approve")
         for each in (JOURNAL, SAVED_BUNDLE):

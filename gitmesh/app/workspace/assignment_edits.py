@@ -30,7 +30,7 @@ from gitmesh.app.workspace.arguments import (
 )
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.close_previews import close_previews
+from gitmesh.app.workspace.close_previews import close_previews, previews_of
 from gitmesh.app.workspace.connection_edits import is_connection_key, set_connections
 from gitmesh.app.workspace.data_notes import with_data_notes
 from gitmesh.app.workspace.file_headings import add_values_headings
@@ -39,6 +39,7 @@ from gitmesh.app.workspace.save_edits import Changes, MeshEdit, edit_errors
 from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
+from gitmesh.core.model.preview import close_command
 from gitmesh.core.resolve.assignment_schema import is_secret_parameter
 from gitmesh.core.resolve.resolver import used_requirements
 from gitmesh.core.resolve.stops import DEPLOYING_SEATS
@@ -81,8 +82,7 @@ def _removal_edit(checkout: Checkout, assignment: Assignment, changes: Changes) 
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
     notes = [f"{each} stops using `{name}`" for each, name in consumers]
     notes.append(f"the directories and databases of {id_} are kept until you run `gitmesh purge`")
-    services = checkout.mesh.assignments.values()
-    previews = [each for each in services if each.disposable and each.disposable.of == assignment.module]
+    previews = previews_of(checkout, assignment.module)
     if previews and len(checkout.assignments_of(assignment.module)) == 1:
         closing = close_previews(checkout.with_files(changes), previews)
         changes, notes = {**changes, **closing.changes}, [*notes, *closing.notes]
@@ -114,6 +114,8 @@ def _check_consumers_disconnect(before: Checkout, after: Checkout, id_: str) -> 
 
 def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
     """Describe how to give the consumer's requirement `name` another provider."""
+    if disposable := mesh.assignments[consumer].disposable:
+        return close_command(disposable.of)
     requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
     if requirement is not None and requirement.contract == "secret":
         return "needs the vault, which can be moved but not removed (docs/how-to/recover-vault.md)"

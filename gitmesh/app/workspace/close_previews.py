@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import Changes, MeshEdit
@@ -11,8 +12,16 @@ from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX, preview_purge_id
 
 
+def previews_of(checkout: Checkout, template: str) -> list[Assignment]:
+    assignments = checkout.mesh.assignments.values()
+    return [each for each in assignments if each.disposable and each.disposable.of == template]
+
+
 def close_previews(checkout: Checkout, previews: Sequence[Assignment]) -> MeshEdit:
-    """Return the edit that removes the previews and purges their data."""
+    """Return the edit that removes the previews and purges their data. Raises RefusedError."""
+    for each in previews:
+        if (deployed := checkout.record.assignments.get(each.id)) and not deployed.disposable:
+            raise RefusedError(f"{each.id} is not a preview\nremove `disposable` from {each.at.file}")
     ids = [each.id for each in previews]
     changes = dict.fromkeys(each.at.file for each in previews) | rename_in_requests(
         checkout, dict.fromkeys(ids)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.workspace.arguments import check_node_exists, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.close_previews import close_previews, previews_of
 from gitmesh.app.workspace.data_notes import transfer_notes
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
@@ -142,12 +143,11 @@ def rename_module(checkout: Checkout, old: str, new: str) -> MeshEdit:
         changes |= _rename_definition_references(checkout.with_files(changes), old, new)
     if not changes:
         raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
-    return MeshEdit(
-        before,
-        changes,
-        list(names.values()),
-        ["the module's identities, databases and directories are unchanged"],
-    )
+    notes = ["the module's identities, databases and directories are unchanged"]
+    if previews := previews_of(checkout, old):  # their names contain the template's
+        closing = close_previews(checkout.with_files(changes), previews)
+        changes, notes = {**changes, **closing.changes}, [*notes, *closing.notes]
+    return MeshEdit(before, changes, list(names.values()), notes)
 
 
 def _rename_definition_references(checkout: Checkout, old: str, new: str) -> Changes:

@@ -12,6 +12,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.pr_option import pr_option
+from gitmesh.core.model.ids import module_of
 
 _EXAMPLE = "gitmesh preview shop-staging 12 v42"
 
@@ -20,7 +21,9 @@ _EXAMPLE = "gitmesh preview shop-staging 12 v42"
 @click.argument("service", required=False, metavar="[NAME[@NODE]]", shell_complete=completers.services)
 @click.argument("number", required=False, type=click.IntRange(1, 999_999_999))
 @click.argument("tag", required=False)
-@click.option("--close", is_flag=True, help="Remove the preview and delete its data permanently.")
+@click.option(
+    "--close", is_flag=True, help="Delete the preview and its data. Without NUMBER, all previews of NAME."
+)
 @click.option("--prune", is_flag=True, help="Close all expired previews.")
 @pr_option
 @repo_option
@@ -47,12 +50,12 @@ def preview(
     with report_errors_as(form):
         if service and number and tag and not (close or prune):
             _open(repo, service, number, tag, form)
-        elif service and number and close and not (tag or prune):
-            _close(repo, (service, number), form)
+        elif service and close and not (tag or prune):
+            _close(repo, service, number, form)
         elif prune and not (service or close):
-            _close(repo, None, form)
+            _close(repo, None, None, form)
         else:
-            raise UsageError("pass NAME NUMBER TAG, or NAME NUMBER --close, or only --prune", _EXAMPLE)
+            raise UsageError("pass NAME NUMBER TAG, or NAME [NUMBER] --close, or only --prune", _EXAMPLE)
 
 
 def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> None:
@@ -73,17 +76,22 @@ def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> 
         click.echo(described["url"])
 
 
-def _close(repo: Path | None, named: tuple[str, int] | None, form: str) -> None:
-    """Close the preview with the `named` service and number, or else the expired ones."""
+def _close(repo: Path | None, service: str | None, number: int | None, form: str) -> None:
+    """Close one or all previews of `service`, or else the expired ones."""
     from gitmesh.app.previews import expired_previews, find_previews
     from gitmesh.app.workspace.behind_main import open_to_edit
-    from gitmesh.app.workspace.close_previews import close_previews
+    from gitmesh.app.workspace.close_previews import close_previews, previews_of
     from gitmesh.app.workspace.save_edits import MeshEdit
     from gitmesh.cli.output.edits import save_and_print
 
     checkout = open_to_edit(repo, fetch=True)
-    found = find_previews(checkout, *named) if named else expired_previews(checkout, int(time.time()))
+    if service is None:
+        found = expired_previews(checkout, int(time.time()))
+    elif number is None:
+        found = previews_of(checkout, module_of(service))
+    else:
+        found = find_previews(checkout, service, number)
     if form == "text" and not found:
-        click.echo("this preview is not open" if named else "no preview has expired")
-    edit = MeshEdit(checkout, {}) if named and not found else close_previews(checkout, found)
+        click.echo("no such preview is open" if service else "no preview has expired")
+    edit = MeshEdit(checkout, {}) if service and not found else close_previews(checkout, found)
     save_and_print(edit, form, {"closed": [each.id for each in found]})

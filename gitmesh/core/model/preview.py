@@ -46,11 +46,14 @@ def preview_number(name: str) -> str:
     return name.rpartition("-pr-")[2]
 
 
-def preview_refusal(id_: str, at: At, message: str, advice: str) -> Refusal:
-    """Return a refusal of the assignment in the file `at`. Its fixes are `advice` and closing the preview."""
-    template, _, number = module_of(id_).rpartition("-pr-")
-    fixes = [Fix(advice)]
-    if template:
-        command = f"gitmesh preview {template} {number} --close"
-        fixes.append(Fix("or close the preview, if it is open", command, cost=Cost.LOSES_DATA))
-    return Refusal(Code.PREVIEW_REFUSED, id_, message, at.child("disposable"), answers=tuple(fixes))
+def close_command(template: str) -> str:
+    return f"gitmesh preview {template} --close"
+
+
+def close_fix(template: str) -> Fix:
+    return Fix("or close the template's open previews", close_command(template), cost=Cost.LOSES_DATA)
+
+
+def preview_refusal(id_: str, at: At, message: str, *fixes: Fix) -> Refusal:
+    """Return a refusal of `disposable` in the assignment file `at`."""
+    return Refusal(Code.PREVIEW_REFUSED, id_, message, at.child("disposable"), answers=fixes)

@@ -53,7 +53,7 @@ def _check_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
     used_by_mesh = {CREDENTIAL, *(each.credential for each in mesh.registries.values())}
     readers: dict[str, dict[str, Binding]] = {}
     for binding in draft.bindings.values():
-        for name in _supplied_secrets(draft, binding):
+        for name in supplied_secrets(draft, binding):
             # A name without a file has its own refusal, and must not be quoted: it may be the secret itself.
             if name in mesh.handed and name not in mesh.shared_secrets:
                 readers.setdefault(name, {}).setdefault(binding.consumer.environment, binding)
@@ -73,13 +73,13 @@ def _check_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
                 reader.consumer.at,
                 related=(RelatedPlace(reader.requirement.at, "required here"),),
                 answers=(
-                    _own_secret_fix(mesh, reader, name),
+                    own_secret_fix(mesh, reader, name),
                     Fix("let every environment read it", f"gitmesh hand {name} --shared"),
                 ),
             )
 
 
-def _supplied_secrets(draft: ResolutionDraft, binding: Binding) -> Iterator[str]:
+def supplied_secrets(draft: ResolutionDraft, binding: Binding) -> Iterator[str]:
     """Yield the supplied secrets that a requirement names, or that its provider passes on."""
     for field in (name for name, each in binding.contract.fields.items() if each.secret):
         with suppress(UnreadableFieldError):  # it has its own refusal
@@ -90,7 +90,7 @@ def _supplied_secrets(draft: ResolutionDraft, binding: Binding) -> Iterator[str]
                     yield secret.handed
 
 
-def _own_secret_fix(mesh: Mesh, reader: Binding, secret: str) -> Fix:
+def own_secret_fix(mesh: Mesh, reader: Binding, secret: str) -> Fix:
     consumer, name = reader.consumer, reader.requirement.name
     module, environment = consumer.source_module, consumer.environment
     if client_settings(reader.contract):

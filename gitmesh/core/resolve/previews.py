@@ -4,25 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, Requirement
-from gitmesh.core.model.preview import preview_refusal
+from gitmesh.core.model.preview import close_fix, preview_number, preview_refusal
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, drop_fix
+from gitmesh.core.resolve.crossings import own_secret_fix, supplied_secrets
 from gitmesh.core.resolve.grants import container_grants
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def check_previews(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Yield at most one refusal for each preview, and one for the limit."""
+    """Yield the most basic problem of each preview, and one refusal for the limit."""
     previews = [(each, used) for each, used in draft.demand.needed if each.disposable]
     if not previews:
         return
     durable = _owners_of_durable_data(draft)
-    shared_secrets = {
-        each.assignment: each.handed
-        for each in draft.secrets.values()
-        if each.handed in draft.mesh.shared_secrets
-    }
     for preview, requirements in previews:
         at = preview.at.child("disposable")
         if not draft.key_gate.allows(KeyScope.ASSIGNMENT, "disposable"):
@@ -32,17 +31,36 @@ def check_previews(draft: ResolutionDraft) -> Iterator[Refusal]:
         elif preview.id in durable:
             message = "an existing service, or the data that it left, cannot become disposable"
             fix = drop_fix("remove `disposable`, or give the preview another number")
-            yield Refusal(Code.PREVIEW_REFUSED, preview.id, message, at, answers=(fix,))
+            yield preview_refusal(preview.id, preview.at, message, fix)
         elif risk := next(_risks(draft.mesh, preview, requirements), None):
-            yield preview_refusal(
-                preview.id, preview.at, f"a preview cannot {risk}", "preview a service that does not"
-            )
-        elif secret := shared_secrets.get(preview.id):
-            message = f"a preview cannot read `{secret}`, which is shared with other environments"
-            yield preview_refusal(
-                preview.id, preview.at, message, f"supply a separate secret for {preview.environment}"
-            )
+            fix = Fix("preview a service that does not")
+            yield preview_refusal(preview.id, preview.at, f"a preview cannot {risk}", fix)
+        else:
+            yield from _check_shared_secrets(draft, preview, requirements)
     yield from _check_limit(draft, [each for each, _ in previews])
+
+
+def with_close_fix(draft: ResolutionDraft, refusal: Refusal) -> Refusal:
+    """Offer to close deployed previews, which inherit every change but not what its refusals ask for."""
+    preview = draft.mesh.assignments.get(assignment_of(refusal.subject))
+    is_deployed = preview and draft.record.of(preview.id).disposable
+    if preview and preview.disposable and is_deployed and refusal.code is not Code.PREVIEW_LIMIT:
+        return replace(refusal, answers=(*refusal.answers, close_fix(preview.disposable.of)))
+    return refusal
+
+
+def _check_shared_secrets(
+    draft: ResolutionDraft, preview: Assignment, requirements: Sequence[Requirement]
+) -> Iterator[Refusal]:
+    """Refuse secrets that production may use, including those that a provider passes on."""
+    mesh = draft.mesh
+    for binding in filter(None, (draft.bindings.get((preview.id, each.name)) for each in requirements)):
+        for secret in sorted({*supplied_secrets(draft, binding)} & {*mesh.shared_secrets}):
+            assert preview.disposable is not None
+            template = mesh.assignments.get(f"{preview.disposable.of}@{preview.node}", preview)
+            message = f"a preview runs unreviewed code, so it cannot read the shared secret `{secret}`"
+            fix = own_secret_fix(mesh, replace(binding, consumer=template), secret)
+            yield preview_refusal(preview.id, preview.at, message, fix)
 
 
 def _owners_of_durable_data(draft: ResolutionDraft) -> set[str]:
@@ -77,18 +95,20 @@ def _risks(mesh: Mesh, preview: Assignment, requirements: Sequence[Requirement])
 def _check_limit(draft: ResolutionDraft, previews: Sequence[Assignment]) -> Iterator[Refusal]:
     limit = draft.mesh.previews.limit
     if len(previews) > limit:
-        newest = max(previews, key=lambda each: (each.id not in draft.record.assignments, each.disposable))
+        by_age = sorted(previews, key=lambda each: (each.id not in draft.record.assignments, each.disposable))
+        newest, surplus = by_age[-1], by_age[: len(previews) - limit]
+        close = " && ".join(
+            f"gitmesh preview {each.disposable.of} {preview_number(each.module)} --close"
+            for each in surplus
+            if each.disposable
+        )
         yield Refusal(
             Code.PREVIEW_LIMIT,
             newest.id,
             f"the mesh's limit for open previews is {limit}, and this would make {len(previews)}",
             newest.at,
             answers=(
-                Fix(
-                    "close another preview, or all expired ones",
-                    "gitmesh preview --prune",
-                    cost=Cost.LOSES_DATA,
-                ),
-                Fix("or raise `previews.limit` in mesh.yaml"),
+                Fix("raise `previews.limit` in mesh.yaml"),
+                Fix("or close the previews that expire first", close, cost=Cost.LOSES_DATA),
             ),
         )

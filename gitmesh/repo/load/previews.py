@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Assignment, Json, Module, Requirement
-from gitmesh.core.model.preview import preview_name, preview_number, preview_refusal
-from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.model.preview import close_fix, preview_name, preview_number, preview_refusal
+from gitmesh.core.model.refusal import Fix, Refusal, drop_fix
 from gitmesh.core.model.route import FORWARD_AUTH
 
 
@@ -44,10 +44,12 @@ def derive_previews(
         template = by_node.get(preview.node) or next(iter(by_node.values()), None)
         if name in modules or not number.isdigit() or name != preview_name(of, int(number)):
             message = f"a preview must be named `{of}-pr-NUMBER`, and no other service or module may be"
-            derived.refusals.append(preview_refusal(preview.id, preview.at, message, "remove `disposable`"))
+            fix = drop_fix("remove `disposable`")
+            derived.refusals.append(preview_refusal(preview.id, preview.at, message, fix))
         elif template is None:
-            message, advice = f"the preview's template `{of}` is not assigned", f"restore `{of}`"
-            derived.refusals.append(preview_refusal(preview.id, preview.at, message, advice))
+            message = f"the preview's template `{of}` is not assigned"
+            fixes = Fix(f"restore `{of}`"), close_fix(of)
+            derived.refusals.append(preview_refusal(preview.id, preview.at, message, *fixes))
         elif of in modules and template.id not in broken:
             module = derived.modules[name] = modules[of].as_instance(name)
             routes = [each for each in module.requires.values() if each.contract == "route"]
@@ -74,7 +76,7 @@ def _inherit_settings(preview: Assignment, template: Assignment) -> Assignment:
         uses=(*preview.uses, *template.uses),
         auto_use=template.auto_use,
         without=(*preview.without, *template.without),
-        connects=(*preview.connects, *template.connects),
+        connects=tuple(dict.fromkeys((*preview.connects, *template.connects))),
         outbound=template.outbound if preview.outbound is None else preview.outbound,
     )
 

@@ -17,6 +17,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from tests.cli.small_mesh import FILES as SMALL
+from tests.core.resolve.test_crossings import HANDED
 
 pytestmark = pytest.mark.rule("G19")
 MODULE, STAGE, SSO = "modules/shop/module.yaml", "assignments/athens/stage.yaml", "modules/sso/module.yaml"
@@ -131,6 +132,13 @@ def test_sign_on_still_restarts_for_its_own_files():
 )
 def test_unsafe_preview_is_refused(change):
     resolved(previews(1) | change, refused=[Code.PREVIEW_REFUSED])
+
+
+def test_shared_secret_is_refused_with_a_fix_for_the_template():
+    files = edited("mesh.yaml", "# ours", "shared-secrets: [pay]") | {"handed/pay.yaml": HANDED}
+    files[STAGE] = FILES[STAGE] + "  env.KEY: {secret: pay}\n"
+    (refusal,) = resolved(previews(1) | files, refused=[Code.PREVIEW_REFUSED]).refusals
+    assert refusal.answers[0].command == "gitmesh set stage@athens env.KEY --secret"
 
 
 def test_existing_service_and_its_data_never_become_disposable():
