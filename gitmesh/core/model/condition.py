@@ -180,7 +180,7 @@ def with_start_times(
 ) -> tuple[Condition, ...]:
     """Return the `found` conditions with start times carried over from `before`, escalated if due."""
     before = list(before)
-    known = {each.key: each for each in before}
+    known = {_deadline_key(each): each for each in before}
     last_output = {each.subject: each.lines for each in before if each.lines}
     # A rollback removes the failed container, but its last output still explains the failure.
     found = (
@@ -189,9 +189,16 @@ def with_start_times(
     )
     return tuple(
         dict.fromkeys(
-            escalate_overdue(_carry_over(each, known.get(each.key, each), now), now) for each in found
+            escalate_overdue(_carry_over(each, known.get(_deadline_key(each), each), now), now)
+            for each in found
         )
     )
+
+
+def _deadline_key(condition: Condition) -> tuple[str, ...]:
+    """Return what identifies a wait across pulls. Only the message tells an edge's certificates apart."""
+    is_certificate = condition.reason is Reason.AWAITS_CERTIFICATE
+    return (*condition.key, condition.message) if is_certificate else condition.key
 
 
 def _carry_over(condition: Condition, before: Condition, now: int) -> Condition:

@@ -256,3 +256,9 @@ def test_a_node_that_is_a_folder_connects_to_no_other_machine(tmp_path, monkeypa
     with confine_network(tmp_path), pytest.raises(BackendDownError, match="in a folder"):
         authenticate("postgres", fields, Secret("a"), "a", hosts={"sparta": "10.7.0.12"})
     assert not [each for each in tried if not each[0].startswith("127.")]
+
+
+def test_each_certificate_has_its_own_deadline():
+    stuck, new = (Condition("caddy@athens", Reason.AWAITS_CERTIFICATE, name) for name in ("a.test", "b.test"))
+    later = with_start_times([stuck, new], with_start_times([stuck], [], 1000), 2000)
+    assert [each.severity for each in later] == [Severity.OVERDUE, Severity.WAITING]
