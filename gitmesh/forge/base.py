@@ -120,7 +120,10 @@ class Forge(ABC):
 
     @abstractmethod
     def plan_main_protection(self, check: str, pusher: str | None) -> ForgePlan:
-        """Require up-to-date pull requests that pass `check` from everyone but the account `pusher`."""
+        """Require pull requests that pass `check` from everyone but the account `pusher`.
+
+        They must be up to date unless there is a `pusher`, whose commits would keep blocking them.
+        """
 
     @abstractmethod
     def plan_deploy_protection(self, branch: str, keys_only: bool) -> ForgePlan:

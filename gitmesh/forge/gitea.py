@@ -37,7 +37,7 @@ class Gitea(Forge):
             "enable_push": bool(pusher),
             "enable_status_check": True,
             "status_check_contexts": checks if check in checks else [*checks, check],
-            "block_on_outdated_branch": True,
+            "block_on_outdated_branch": not pusher,
         }
         if pusher:
             wanted |= {

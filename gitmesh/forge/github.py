@@ -59,7 +59,7 @@ class GitHub(Forge):
         )
         if self.awaits_creation:
             yield self.lacks("plan", "branches of a private repository can be protected only on a paid plan")
-        checks = {"strict_required_status_checks_policy": True, _CHECKS: [{"context": check}]}
+        checks = {"strict_required_status_checks_policy": not pusher, _CHECKS: [{"context": check}]}
         rules = {**_KEEP_HISTORY, "pull_request": _NO_REVIEW_REQUIRED, _CHECKS: checks}
         bypass = []
         if pusher:

@@ -48,6 +48,10 @@ def plan_protection(
 ) -> ForgePlan:
     """Plan the rules of both branches, after their first push. Unset `keys_only` if CI deploys."""
     yield from origin.plan_main_protection(check, pusher)
+    if pusher:
+        yield origin.lacks(
+            "outdated-merge", "previews keep changing main, so outdated pull requests can merge"
+        )
     yield from origin.plan_deploy_protection(deploy_branch, keys_only)
 
 

@@ -11,6 +11,7 @@ from unittest import mock
 
 import pytest
 
+from gitmesh.app.ci.files import ci_files
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.forge.base import DeployKey
 from gitmesh.forge.client import ApiClient, ForgeError, ForgeProblem
@@ -114,6 +115,31 @@ def test_simultaneous_requests_are_retried_within_the_limit(site: PreviewSite) -
         tasks = [site.request(f"shop {number}", "close") for number in site.previews()]
         assert all(job.passed for job in pool.map(site.runner.run, tasks))
     assert not site.previews() and not open_mesh(site.operator.world.mesh).resolve()[1]
+
+
+def test_previews_do_not_block_a_checked_pull_request(site: PreviewSite) -> None:
+    gitea, forge = site.operator.gitea, site.operator.forge
+    gitea.api("POST", f"{MESH}/contents/NOTES.md", {"content": "YQ==", "new_branch": "release"})
+    wait_for(lambda: forge.api.find(f"{MESH}/branches/release"))
+    for body in ("deploy v1", "close"):
+        assert site.runner.run(site.request("shop 25", body)).passed
+    request = forge.open_pull_request("release", "A release")
+    site.runner.take("pull_request")
+    with pytest.raises(ForgeError):
+        gitea.merge("acme/mesh", request.number)
+    forge.set_status(request.commit, ci_files("gitea").check, "success", "")
+    gitea.merge("acme/mesh", request.number)
+
+
+def test_reader_cannot_open_a_pull_request_in_the_requests_repository(site: PreviewSite) -> None:
+    token = site.operator.gitea.create_token("all", user="application-ci")
+    api = ApiClient(site.operator.forge.api_url, token)
+    fork = api.request("POST", f"{REQUESTS}/forks", {})["full_name"]
+    api.request("POST", f"/repos/{fork}/contents/file", {"content": "YQ=="})
+    request = {"head": "application-ci:main", "base": "main", "title": "A fork"}
+    with pytest.raises(ForgeError) as raised:
+        api.request("POST", f"{REQUESTS}/pulls", request)
+    assert raised.value.problem is ForgeProblem.NOT_FOUND
 
 
 def test_late_request_does_not_reopen_a_closed_preview(site: PreviewSite) -> None:

@@ -64,6 +64,8 @@ class ActionsRunner:
     def run(self, task: Any) -> JobRun:
         workflow = YAML(typ="safe").load(base64.b64decode(task["workflowPayload"]))
         [(name, job)] = workflow["jobs"].items()
+        # act_runner appends to the URL that it was registered with, even if that ends with a slash.
+        task["context"]["api_url"] = f"{self._server.url}//api/v1"
         contexts = {"github": task["context"], "secrets": task.get("secrets", {})}
         steps = job["steps"] if _holds(job.get("if"), contexts) else []
         passed, log = self._run_steps(steps, workflow.get("env", {}) | job.get("env", {}), contexts)

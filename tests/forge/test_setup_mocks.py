@@ -286,12 +286,17 @@ def test_preview_account_bypasses_main_only_while_that_is_safe(
         rulesets = [each for each in mock.objects["/repos/acme/mesh/rulesets"] if ": main:" in each["name"]]
         return [[actor["actor_id"] for actor in each["bypass_actors"]] for each in rulesets]
 
+    def requires_up_to_date() -> bool:
+        return '"strict_required_status_checks_policy": true' in json.dumps(
+            mock.objects["/repos/acme/mesh/rulesets"]
+        )
+
     add_staging_service(site)
     git(site.mesh, "remote", "remove", "origin")
     access = mock.objects["/repos/acme/mesh/collaborators/mesh-bot/permission"] = {"permission": "write"}
     mock.objects["/users/mesh-bot"] = {"id": 77}
     set_up(site, 0, f"{mock.url}/acme/mesh", "--forge=github")
-    assert bypassing() == [[], [77]]
+    assert bypassing() == [[], [77]] and not requires_up_to_date()
     assert json.loads(set_up(site, 0).stdout)["changes"] == []
 
     match change:
@@ -310,4 +315,4 @@ def test_preview_account_bypasses_main_only_while_that_is_safe(
             assert done.exit_code == 0, done.output
     site.commit_push()
     set_up(site, 0 if change == "removed" else 3)
-    assert bypassing() == [[], []]
+    assert bypassing() == [[], []] and requires_up_to_date()
