@@ -94,6 +94,7 @@ jobs:
               [ "$newest" -le "$ISSUE" ] || finish superseded "Request $newest replaces this one."
             fi
             answer=$(jq -r 'if .preview then .preview | "Preview: \(.url // .name) (expires \(.expires))"
+                + "\n\nThe deployment is requested, and can take a few minutes. `gitmesh status` shows the result."
               elif env.ISSUE == "" then "Expired previews: \(.closed)"
               else "The preview is closed." end' "$output")
             git add --all
