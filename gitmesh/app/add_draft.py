@@ -11,7 +11,7 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.add_environment import share_mesh_wide_providers, storage_to_duplicate
+from gitmesh.app.add_environment import omitted_setting_notes, share_mesh_wide_providers, storage_to_duplicate
 from gitmesh.app.add_instance import pin_displaced_consumers, source_module
 from gitmesh.app.add_wiring import providing_modules
 from gitmesh.app.bundled import (
@@ -139,6 +139,7 @@ class Addition(Struct, frozen=True):
                     reason = f"`{self._environment(node)}` needs its own {server}"
                     draft.checkout = self._with_server(draft.checkout, server, node, reason)
                 self.listener.show_notes(share_mesh_wide_providers(draft, id_))
+                self.listener.show_notes(omitted_setting_notes(draft.after().mesh, id_))
             self.listener.show_notes(complete_assignment(draft, module, id_, self.prompter))
             base = draft.after()
         return node, self._with_secrets(base, id_)

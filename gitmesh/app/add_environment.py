@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
+from gitmesh.core.model.container_settings import settings_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, ProviderKind, Requirement
 from gitmesh.core.model.route import sign_in_requirement
 from gitmesh.core.resolve.candidates import candidates_of
@@ -22,6 +23,25 @@ def share_mesh_wide_providers(draft: AssignmentDraft, id_: str) -> list[str]:
             draft.checkout = shared.after()
             notes.append(f"{provider.id} will be shared, so that every environment can use it")
     return list(dict.fromkeys(notes))
+
+
+def omitted_setting_notes(mesh: Mesh, id_: str) -> list[str]:
+    """Name the settings, such as API keys, that production has and a service in another environment lacks."""
+    added = mesh.assignments.get(id_)
+    if added is None or added.environment == PRODUCTION or added.module not in mesh.modules:
+        return []
+    omitted: set[str] = set()
+    for other in mesh.assignments.values():
+        is_sibling = other.source_module == added.source_module and other.module in mesh.modules
+        if is_sibling and other.environment == PRODUCTION:
+            omitted.update(each.key.text for each in settings_of(mesh, other))
+    omitted -= {each.key.text for each in settings_of(mesh, added)}
+    if not omitted:
+        return []
+    return [
+        f"{added.module} does not inherit production's {', '.join(sorted(omitted))}; "
+        f"to set one: gitmesh set {id_} KEY=VALUE, or KEY --secret"
+    ]
 
 
 def storage_to_duplicate(mesh: Mesh, id_: str) -> set[str]:

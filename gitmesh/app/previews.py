@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from gitmesh.app.add_instance import check_instance_name
-from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.image_updates import look_up_images, select_for_tag
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.workspace.arguments import require_assignment, require_module
@@ -16,7 +16,7 @@ from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_overrides import image_owners
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Module
-from gitmesh.core.model.preview import preview_name
+from gitmesh.core.model.preview import preview_name, preview_number
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.resolve.resolver import Resolution
 
@@ -25,7 +25,7 @@ def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: i
     """Return the edit that creates a preview, or updates its image and expiry. Raises CommandError."""
     template = require_assignment(checkout.require_settings(), service)
     require_module(checkout.mesh, template.module)
-    _check_template(template)
+    _check_template(checkout, template)
     name = preview_name(template.module, number)
     if existing := find_previews(checkout, template.module, number):
         node = existing[0].node
@@ -57,16 +57,20 @@ def pin_preview_images(checkout: Checkout, template: Assignment, tag: str) -> di
     return {each.line.keys[1]: f"{each.tag}@{each.digest}" for each in found.updates}
 
 
-def _check_template(template: Assignment) -> None:
+def _is_template(assignment: Assignment) -> bool:
+    return assignment.environment != PRODUCTION and not (assignment.shared or assignment.disposable)
+
+
+def _check_template(checkout: Checkout, template: Assignment) -> None:
     """Raise RefusedError for a template whose own file rules it out. The resolver checks its module."""
     if template.disposable:
         raise RefusedError(f"{template.id} is itself a preview\npass `{template.disposable.of}`")
-    if template.environment == PRODUCTION or template.shared:
+    if not _is_template(template):
         module = template.source_module
-        raise RefusedError(
-            f"{template.id} serves production, so it cannot have previews",
-            f"gitmesh add {module} --instance {module}-staging --environment staging",
-        )
+        problem = f"{template.id} serves production, so it cannot have previews"
+        if staging := next(filter(_is_template, checkout.services_running(module)), None):
+            raise RefusedError(f"{problem}\npass `{staging.module}`")
+        raise RefusedError(problem, f"gitmesh add {module} --instance {module}-staging --environment staging")
     if template.holds:
         raise RefusedError(
             f"{template.id} holds a seat, so it cannot have previews",
@@ -81,6 +85,20 @@ def find_previews(checkout: Checkout, service: str, number: int) -> list[Assignm
         if not each.disposable:
             raise RefusedError(f"{each.id} is not a preview, so nothing was changed")
     return found
+
+
+def check_already_closed(checkout: Checkout, service: str, number: int | None) -> None:
+    """Raise UsageError if `service` is no template, and may be a mistake for that of an open preview."""
+    if any(map(_is_template, checkout.assignments_of(module_of(service)))):
+        return
+    commands = [
+        f"gitmesh preview {each.disposable.of} {preview_number(each.module)} --close"
+        for each in checkout.mesh.assignments.values()
+        if each.disposable and (number is None or preview_number(each.module) == str(number))
+    ]
+    if commands:
+        problem = f"`{service}` is not a preview's template, so nothing was closed; choose an open preview:"
+        raise UsageError("\n  ".join((problem, *commands)))
 
 
 def expired_previews(checkout: Checkout, now: int) -> list[Assignment]:

@@ -14,6 +14,7 @@ from gitmesh.app.names import select_ids
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
 from gitmesh.app.nodes.pinned_tags import with_pinned_tags
 from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.mesh_file import notify_of
@@ -72,6 +73,16 @@ def _git_host_advice(repo: Path | None) -> str:
         f"\n  if {node} is lost, use `gitmesh recover`: "
         "docs/how-to/disaster-recovery.md#restore-the-first-node"
     )
+
+
+def expand_environments(status: MeshStatus, names: Sequence[str]) -> list[str]:
+    """Replace each environment in `names` with its services, unless a node or service has that name."""
+    taken = {*(node.node for node in status.nodes), *map(module_of, status.services)}
+    expanded = []
+    for name in names:
+        members = [id_ for id_, facts in status.services.items() if facts.environment == name]
+        expanded += members if members and name not in taken else [name]
+    return expanded
 
 
 def filter_status(overview: Overview, names: Sequence[str], command: str = "gitmesh status") -> Overview:

@@ -179,6 +179,11 @@ def set_values(
         else:
             step = set_shared_value(current, owner, key, value, label, environment=environment)
         edit = MeshEdit(checkout, {**edit.changes, **step.changes}, step.about, [*edit.notes, *step.notes])
+    used = sorted({each.environment for each in checkout.services_running(owner)})
+    if environment and environment not in used and any(each is not None for each in values.values()):
+        # Not an error, because an environment may need its values before its first service.
+        warning = f"warning: `{owner}` does not run in `{environment}` yet{did_you_mean(environment, used)}"
+        return replace(edit, notes=[*edit.notes, warning])
     return edit
 
 

@@ -38,13 +38,14 @@ def list_services(
 ) -> None:
     """List services with their state, URL and version.
 
-    Pass the NAME of a node, module or assignment to list only its services. States and backups come from the
-    nodes' signed reports. VERSION is the image tag in the current deployment; a service that is not healthy
-    may still run the previous image. An arrow points to a newer image that the weekly check found.
+    Pass the NAME of a node, module, assignment or environment to list only its services. States and backups
+    come from the nodes' signed reports. VERSION is the image tag in the current deployment; a service that is
+    not healthy may still run the previous image. An arrow points to a newer image that the weekly check
+    found.
 
     Exits with 0 even if a service has failed. Run `gitmesh status` for causes and fixes.
     """
-    from gitmesh.app.status import filter_status, read_status_with_versions
+    from gitmesh.app.status import expand_environments, filter_status, read_status_with_versions
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.report.services import service_table, services_of
     from gitmesh.report.states import SERVICE_STATES
@@ -53,7 +54,8 @@ def list_services(
         if unknown := [each for each in states if each not in SERVICE_STATES]:
             raise UsageError(f"unknown state `{unknown[0]}`; available: {', '.join(SERVICE_STATES)}")
         overview = read_status_with_versions(repo, credentials)
-        overview = filter_status(overview, names, "gitmesh list") if names else overview
+        if names:
+            overview = filter_status(overview, expand_environments(overview.status, names), "gitmesh list")
     services = services_of(overview)
     if states:
         services = [each for each in services if each.state in states or each.json_state in states]

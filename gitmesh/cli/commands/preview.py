@@ -69,7 +69,7 @@ def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> 
     after = checkout.with_files(edit.changes)
     resolution, refusals = after.resolve()
     if refusals:
-        exit_refused(refusals, after.files, form, "nothing was written")
+        exit_refused(refusals, after.files, form, "nothing is written")
     described = describe_preview(resolution, edit.about[0])
     save_and_print(edit, form, {"preview": described})
     if form == "text" and described["url"]:
@@ -78,7 +78,7 @@ def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> 
 
 def _close(repo: Path | None, service: str | None, number: int | None, form: str) -> None:
     """Close one or all previews of `service`, or else the expired ones."""
-    from gitmesh.app.previews import expired_previews, find_previews
+    from gitmesh.app.previews import check_already_closed, expired_previews, find_previews
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.app.workspace.close_previews import close_previews, previews_of
     from gitmesh.app.workspace.save_edits import MeshEdit
@@ -91,6 +91,8 @@ def _close(repo: Path | None, service: str | None, number: int | None, form: str
         found = previews_of(checkout, module_of(service))
     else:
         found = find_previews(checkout, service, number)
+    if service and not found:
+        check_already_closed(checkout, service, number)
     if form == "text" and not found:
         click.echo("no such preview is open" if service else "no preview has expired")
     edit = MeshEdit(checkout, {}) if service and not found else close_previews(checkout, found)

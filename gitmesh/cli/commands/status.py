@@ -52,8 +52,8 @@ def status(
 ) -> None:
     """Show the mesh's health, problems and suggested fixes.
 
-    Reads the nodes' signed reports. Run it in a clone that can reach origin. Pass the NAME of a node, module
-    or assignment to see its details.
+    Reads the nodes' signed reports. Run it in a clone that can reach origin. Pass the NAME of a node, module,
+    assignment or environment to see its details.
 
     Exits with 0 if nothing has failed, even if services are waiting; 1 if something failed or is overdue, or
     origin cannot be read; and 75 if the deployment has expired or fails verification.
@@ -62,7 +62,7 @@ def status(
     is resolved.
     """
     from gitmesh.app.nodes.access import ssh_prefix_lookup
-    from gitmesh.app.status import expiry_error, filter_status, read_status
+    from gitmesh.app.status import expand_environments, expiry_error, filter_status, read_status
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.report.overview import as_json, render
 
@@ -77,7 +77,8 @@ def status(
         _notify(repo, overview, memory)
         stale = expiry_error(overview.status) if overview.status.stale else None
         try:
-            overview = filter_status(overview, names) if names else overview
+            if names:
+                overview = filter_status(overview, expand_environments(overview.status, names))
         except UsageError as error:
             _fail(error, form)
         news = render(overview.without_ages(), ssh, verbose=verbose) if watch else ""

@@ -209,3 +209,24 @@ def test_production_added_after_staging_gets_seats_and_shares_sign_on(world):
     after = committed(world)
     assert after.holders["mesh-store"] == "postgres@sparta"
     assert after.mesh.assignments["sso@delphi"].shared
+
+
+@pytest.mark.usefixtures("in_mesh")
+def test_staging_names_omitted_settings_and_can_be_selected(world):
+    run("set gitea env.LIVE_KEY=1 env.COLOUR=red")
+    prepare(world)
+    output = run(f"{ADD} --node athens --set env.COLOUR=blue").output
+    assert "env.LIVE_KEY" in output and "env.COLOUR" not in output
+
+    git(world.mesh, "push", "-q", "origin", "HEAD:main")
+    world.deploy()
+    listed = json.loads(run("list staging --format json").stdout)["services"]
+    assert {each["id"] for each in listed} == {"trial@athens", "postgres-staging@athens"}
+    assert "trial@athens" in run("status staging").stdout
+
+
+@pytest.mark.usefixtures("in_mesh")
+@pytest.mark.parametrize(("environment", "count"), [("production", 0), ("prod", 1)])
+def test_values_for_an_unused_environment_warn_once(environment, count):
+    result = run(f"set gitea env.A=1 env.B=2 --environment {environment} --format json")
+    assert len(json.loads(result.stdout)["notes"]) == count

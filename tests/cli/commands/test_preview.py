@@ -73,3 +73,18 @@ def test_removing_the_template_closes_its_previews(mesh):
     assert gitmesh("remove", "stage", "--repo", write_mesh(mesh, previews(1))).exit_code == 0
     resolution, refusals = open_mesh(mesh).resolve()
     assert (resolution.mesh.purges, refusals) == (("preview.stage-pr-1",), ())
+
+
+@pytest.mark.parametrize("arguments", ["stage-pr-1", "stage-pr-1 1", "shop 1", "stag 1", "stag"])
+def test_closing_under_a_wrong_name_fails(mesh, arguments):
+    before = file_contents(write_mesh(mesh, previews(1)))
+    preview(mesh, f"{arguments} --close", 2)
+    assert file_contents(mesh) == before
+
+
+def test_closing_succeeds_after_the_template_is_gone(mesh):
+    assert preview(write_mesh(mesh, previews(1)), "removed 2 --close")["closed"] == []
+
+
+def test_production_points_to_its_existing_staging(mesh):
+    assert "`stage`" in gitmesh("preview", "shop", "1", "2", "--repo", mesh).output
