@@ -6,7 +6,17 @@ from collections.abc import Iterator
 from enum import StrEnum
 
 from gitmesh.core.model.condition import BACKUP_REASONS, Reason
-from gitmesh.report.status import BEHIND, HELD, PAUSED, ROLLED_BACK, STALE, STOPPED, UNKNOWN, MeshStatus
+from gitmesh.report.status import (
+    BEHIND,
+    HELD,
+    PAUSED,
+    ROLLED_BACK,
+    STALE,
+    STOPPED,
+    UNKNOWN,
+    MeshStatus,
+    NodeStatus,
+)
 from gitmesh.report.wording import join_with_and
 
 
@@ -49,13 +59,15 @@ def serving_versions(status: MeshStatus) -> dict[str, Serving]:
     """Return the serving version of each assignment."""
     found = {}
     for node in status.nodes:
-        for id_, state in node.assignments.items():
-            reasons = {each.reason for each in node.conditions if each.subject == id_}
-            found[id_] = _serving(state, reasons) if node.has_accepted(status.seq) else Serving.UNKNOWN
+        for id_ in node.assignments:
+            found[id_] = serving_version(node, id_) if node.has_accepted(status.seq) else Serving.UNKNOWN
     return found
 
 
-def _serving(state: str, reasons: set[Reason]) -> Serving:
+def serving_version(node: NodeStatus, id_: str) -> Serving:
+    """Return the serving version of an assignment, relative to the deployment that its node reported."""
+    state = node.assignments[id_]
+    reasons = {each.reason for each in node.conditions if each.subject == id_}
     if state == STOPPED:
         return Serving.STOPPED
     if reasons & _DOWN:

@@ -23,10 +23,10 @@ _MAX_DEPLOYS = 20
 
 
 class MissedDeploy(Struct, frozen=True):
-    """An earlier deployment, with the digest of one node's declaration."""
+    """An earlier deployment, with one node's unverified declaration."""
 
     issued: int
-    declaration_sha256: str
+    declaration: bytes
 
 
 HistoryReader = Callable[[Deploy, Report], Sequence[MissedDeploy]]
@@ -42,7 +42,7 @@ def unanswered_since(
         return since
     with suppress(RepoError, VerificationError):  # the status is still useful without the history
         for past in history(current, report):
-            is_unchanged = report.applied is not None and report.applied.sha256 == past.declaration_sha256
+            is_unchanged = report.applied is not None and report.applied.sha256 == digest(past.declaration)
             if staggered and is_unchanged:
                 break
             since = min(since, past.issued)
@@ -59,7 +59,7 @@ def read_missed(cache: Path, tip: str, current: Deploy, report: Report) -> list[
         deploy = read_unverified(blob or b"", DocumentKind.DEPLOY, size_limits.HEAD)
         # The chain of digests from the signed current deployment authenticates each time.
         if deploy.digest == wanted and deploy.payload["seq"] > report.deploy_seq and declaration:
-            missed.append(MissedDeploy(deploy.payload["issued"], digest(declaration)))
+            missed.append(MissedDeploy(deploy.payload["issued"], declaration))
             wanted = deploy.payload["prev"]
     return missed
 
