@@ -10,11 +10,12 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.image_edits import earlier_pins, put_images
 from gitmesh.app.workspace.save_edits import Changes, edit_errors
-from gitmesh.core.model.mesh import Assignment, Json, Mesh
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.repo.load.catalogues import FILE as PINS
@@ -47,41 +48,94 @@ def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignmen
     settings = list(_shared_settings(earlier.mesh, service))
     settings += [(service.at.file, ("pins", name)) for name in sorted(added_pins)]
     if result.resolve()[1]:  # a setting's effect on the service shows only once the mesh resolves
-        result = _restore_relevant(result, earlier, service.id, settings)
-    return _restore_relevant(result, earlier, service.id, settings)
+        result = _restore_relevant(result, earlier, service, settings)
+    return _restore_relevant(result, earlier, service, settings)
 
 
 def _with_earlier_module(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
     """Restore the service's module, or only its images if that spares the module's other users."""
     restored = _edited(current, _earlier_module(current, earlier, service.source_module))
-    if service.module not in changed_modules(current.mesh, restored.mesh):
+    changed = changed_modules(current.mesh, restored.mesh)
+    if service.module not in changed:
         return current
     users = current.services_running(service.source_module)
-    is_loaded = all(service.module in each.mesh.modules for each in (current, earlier))
-    if not is_loaded or not any(each.instance_of or each.images for each in (service, *users)):
+    protected = [each.id for each in _protected_services(current.mesh, service) if each.module in changed]
+    if not protected and not any(each.instance_of or each.images for each in (service, *users)):
         return restored
-    service, was = current.mesh.assignments[service.id], earlier.mesh.assignments[service.id]
-    pins = earlier_pins(current.mesh, service, earlier.mesh, was)
+    pins = None
+    if all(service.module in each.mesh.modules for each in (current, earlier)):
+        service, was = current.mesh.assignments[service.id], earlier.mesh.assignments[service.id]
+        pins = earlier_pins(current.mesh, service, earlier.mesh, was)
     if pins is None:
+        if protected:
+            raise RefusedError(
+                f"{service.id} needs its earlier module, which would also change {protected[0]}\n"
+                f"to change both, revert the edit of `{service.source_module}` with git"
+            )
         return restored
     pinned = _edited(current, put_images(current, service, pins))
-    if service.instance_of and users[1:]:  # rolling back staging must not edit production's module
+    if protected or (service.instance_of and users[1:]):
         return pinned
     return restored if service_differs(pinned, restored, service.id) else pinned
 
 
+def _protected_services(mesh: Mesh, service: Assignment) -> list[Assignment]:
+    """Return the services that a rollback outside production must not change: other environments'."""
+    if service.environment == PRODUCTION or service.shared:
+        return []
+    return [each for each in mesh.assignments.values() if each.environment != service.environment]
+
+
+def _changes_protected(one: Checkout, other: Checkout, service: Assignment) -> bool:
+    """Return whether a protected service may differ, except shared providers that only adjust."""
+    if not (protected := _protected_services(one.mesh, service)):
+        return False
+    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
+    if old_refusals or new_refusals:
+        return True
+    plan = plan_mesh(before, after)
+    readers = {each.assignment for cause in plan.causes for each in cause.touches}
+    return not plan.affected.isdisjoint(
+        each.id for each in protected if each.id in readers or not each.shared
+    )
+
+
 def _restore_relevant(
-    result: Checkout, earlier: Checkout, id_: str, settings: Iterable[tuple[str, _Keys]]
+    result: Checkout, earlier: Checkout, service: Assignment, settings: Iterable[tuple[str, _Keys]]
 ) -> Checkout:
     """Restore each setting, unless the service ignores it or the mesh has come to depend on it."""
     for path, keys in settings:
-        blob = earlier.files.get(path)
-        if keys:
-            blob = _restore_keys(path, result.files.get(path), blob, [keys])
-        trial = _edited(result, {path: blob})
-        if service_differs(result, trial, id_) and (result.resolve()[1] or not trial.resolve()[1]):
-            result = trial
+        trial = _with_earlier_setting(result, earlier, path, keys)
+        if service_differs(result, trial, service.id) and (result.resolve()[1] or not trial.resolve()[1]):
+            is_own = path == service.at.file or keys == ("environments", service.environment)
+            if is_own or not _changes_protected(result, trial, service):
+                result = trial
     return result
+
+
+def _with_earlier_setting(current: Checkout, earlier: Checkout, path: str, keys: _Keys) -> Checkout:
+    blob = earlier.files.get(path)
+    if keys:
+        blob = _restore_keys(path, current.files.get(path), blob, [keys])
+    return _edited(current, {path: blob})
+
+
+def kept_shared_files(restored: Checkout, earlier: Checkout, service: Assignment) -> list[str]:
+    """Return the files whose later edits still apply to the service, for other environments' sake."""
+    if not _protected_services(restored.mesh, service):
+        return []
+    kept = set()
+    for path, keys in _shared_settings(earlier.mesh, service):
+        if service_differs(restored, _with_earlier_setting(restored, earlier, path, keys), service.id):
+            kept.add(path)
+    return sorted(kept)
+
+
+def keeps_module_edits(restored: Checkout, earlier: Checkout, service: Assignment) -> bool:
+    """Return whether the service would run differently with its earlier module."""
+    reverted = _edited(restored, _earlier_module(restored, earlier, service.source_module))
+    is_edited = service.module in changed_modules(restored.mesh, reverted.mesh)
+    return is_edited and service_differs(restored, reverted, service.id)
 
 
 def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:

@@ -14,6 +14,8 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.earlier_config import (
     choice_keys,
     config_paths,
+    keeps_module_edits,
+    kept_shared_files,
     service_differs,
     with_earlier_config,
 )
@@ -27,7 +29,6 @@ from gitmesh.core.model.mesh import Assignment, Mesh, Module
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
-from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.choose import follows_choose
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
@@ -181,9 +182,14 @@ def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service:
 
 
 def _no_earlier_error(service: Assignment) -> RefusedError:
+    shared = (
+        "\nto undo an edit of a file that this instance shares, revert it with git"
+        if service.instance_of
+        else ""
+    )
     return RefusedError(
         f"{service.id} has no earlier deployed configuration\n"
-        "a rollback does not undo an addition, a rename, a stop, a restore or a secret's new value"
+        f"a rollback does not undo an addition, a rename, a stop, a restore or a secret's new value{shared}"
     )
 
 
@@ -272,8 +278,10 @@ def _lasting_changes(version: _Version, service: Assignment) -> Iterator[str]:
     then, now = version.earlier.mesh, version.restored.mesh
     if service.restore and service.restore != then.assignments[service.id].restore:
         yield f"the data of {service.id} was restored since, and stays as it is"
-    if service.instance_of and service.module in changed_modules(then, now):
-        yield f"later edits of the module `{service.instance_of}` still apply, except for its images"
+    if keeps_module_edits(version.restored, version.earlier, service):
+        yield f"later edits of the module `{service.source_module}` still apply, except for its images"
+    for path in kept_shared_files(version.restored, version.earlier, service):
+        yield f"later edits of {path} still apply, because other services depend on them"
     resolution = version.restored.resolve()[0]
     for binding in resolution.bindings.values():
         if binding.consumer.id != service.id or not follows_choose(binding.rule):
