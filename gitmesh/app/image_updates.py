@@ -171,15 +171,17 @@ class ImageReach(Struct, frozen=True):
 
 
 def image_reach(checkout: Checkout, updates: Sequence[ImageUpdate]) -> ImageReach:
-    """Return which assignments run the images that `updates` pin in one module."""
+    """Return which assignments `updates` to one module reach. Previews always have their own image."""
     following, overriding = set[str](), set[str]()
     for update in updates:
         line, module = update.line, checkout.mesh.modules.get(update.line.module)
         if module and not line.assignment:
             for each in checkout.services_running(line.module):
                 key = overriding_keys(module, each.images).get(line.keys[1])
-                differs = key and each.images[key] != f"{update.tag}@{update.digest}"
-                (overriding if differs else following).add(each.id)
+                if key is None:
+                    following.add(each.id)
+                elif each.images[key] != f"{update.tag}@{update.digest}" and not each.disposable:
+                    overriding.add(each.id)
     return ImageReach(sorted(following), sorted(overriding))
 
 

@@ -10,7 +10,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
+from gitmesh.app.workspace.image_edits import missed_update_warnings
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS, unused_starter_files
@@ -161,6 +163,8 @@ def evaluate_change(
     before: Checkout, after: Checkout, prefixes: tuple[str, ...]
 ) -> tuple[list[Refusal], MeshPlan | None]:
     """Return the refusals that are new or under `prefixes`, and the plan if both checkouts resolve."""
+    for warning in missed_update_warnings(before.mesh, after.mesh):
+        warn(warning)
     old, earlier = before.resolve()
     known = {(each.code, each.subject) for each in earlier}
     refusals = after.resolve()[1]

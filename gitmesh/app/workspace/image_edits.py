@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.workspace.arguments import require_assignment, require_module
@@ -11,7 +11,13 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.format_keys import KeyGate, KeyScope
 from gitmesh.core.model.format_versions import V0_4, formats_of, raise_release_fix
-from gitmesh.core.model.image_overrides import effective_pins, image_owners, with_pins
+from gitmesh.core.model.image_overrides import (
+    effective_pins,
+    image_owners,
+    overriding_keys,
+    pin_of,
+    with_pins,
+)
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Assignment, Mesh
 
@@ -47,6 +53,22 @@ def earlier_pins(mesh: Mesh, service: Assignment, earlier: Mesh, was: Assignment
         return None
     now, then = effective_pins(module, service.images), effective_pins(old_module, was.images)
     return {name: then[name] for name in common if then[name] != now[name]}
+
+
+def missed_update_warnings(before: Mesh, after: Mesh) -> Iterator[str]:
+    """Yield a warning for each service whose `images` keep it from its module's new image."""
+    for service in after.assignments.values():
+        old, new = before.modules.get(service.module), after.modules.get(service.module)
+        if not (service.images and old and new) or service.disposable:
+            continue
+        known, owners = {each.image for each in old.runs}, image_owners(new)
+        for name, key in overriding_keys(new, service.images).items():
+            if owners[name].image not in known and pin_of(owners[name].image) != service.images[key]:
+                yield (
+                    f"warning: {service.id} overrides the module's new image, and keeps its version\n"
+                    f"  try: gitmesh image set {service.id} --unset"
+                )
+                break
 
 
 def unset_images(checkout: Checkout, name: str, containers: Sequence[str]) -> MeshEdit:

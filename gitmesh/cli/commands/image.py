@@ -28,7 +28,7 @@ from gitmesh.app.workspace.image_edits import unset_images
 from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
-from gitmesh.cli.output.commit_hints import print_commit_hint
+from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
@@ -178,9 +178,12 @@ def _report_lookups(
             is_risky = any(each.risks and each.changes for each in found.updates)
             if asks and changes and is_risky and is_interactive():
                 click.confirm("Update anyway?", abort=True)
+        after = before.with_files(changes)
+        reach = image_reach(after, found.updates if shows_reach else ())
+        reaches_nothing = reach.overriding and not reach.following
+        if reaches_nothing and is_proposing():  # the edit would stay behind, uncommitted
+            changes, after = {}, before
         write_changes(before, changes)
-    after = before.with_files(changes)
-    reach = image_reach(after, found.updates if shows_reach else ())
     if form == "json":
         document = edit_result_json([(path, "changed") for path in changes], after.resolve()[1], after.files)
         if reach.overriding:
@@ -197,7 +200,7 @@ def _report_lookups(
         else:
             report_unreadable_files(after)
     _print_reach(reach)
-    if found.errors or (reach.overriding and not reach.following):
+    if found.errors or reaches_nothing:
         sys.exit(1)
 
 

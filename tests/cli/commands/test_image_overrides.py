@@ -4,16 +4,17 @@ import time
 from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import replace
 
 from gitmesh.app import promotion
 from gitmesh.app.image_updates import running_images
+from gitmesh.app.workspace import catalogues
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.restore_request import copy_images
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import tag_of
-from tests.cli.commands.test_rollback import changed_since, deploy, roll_back
+from gitmesh.report.status import NodeStatus
+from tests.cli.commands.test_rollback import changed_since, deploy, replace_text, roll_back
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.images.local_registry import serving
@@ -99,8 +100,6 @@ def test_promotion_copies_only_a_digest_that_is_reported_healthy(world, registry
     image(world, "set staging 1.2")
     image(world, "set gitea --from staging", 3)
 
-    status = promotion.status_of(promotion.fetch_with_reports(world.mesh, None), None)
-    node = next(each for each in status.nodes if each.node == "athens")
     for state, reason in [
         ("starting", Reason.STARTING),
         ("failed", Reason.UNHEALTHY),
@@ -110,9 +109,9 @@ def test_promotion_copies_only_a_digest_that_is_reported_healthy(world, registry
         ("stale", None),
     ]:
         conditions = [Condition("staging@athens", reason, "")] if reason else []
-        unwell = replace(node, assignments={"staging@athens": state}, conditions=conditions)
+        unwell = NodeStatus("athens", assignments={"staging@athens": state}, conditions=conditions)
         with monkeypatch.context() as patch:
-            patch.setattr(promotion, "status_of", Mock(return_value=replace(status, nodes=[unwell])))
+            patch.setattr(promotion, "read_report", Mock(return_value=unwell))
             image(world, "set shop --from staging", 3)
     assert changed_since(world, "HEAD") == [STAGING]
 
@@ -148,3 +147,53 @@ def test_a_version_goes_from_a_preview_to_production(world):
         assert tags(world, target) == ["1.2"] * 3
     roll_back(world, "shop")
     assert (tags(world, "shop"), changed_since(world, "HEAD")) == (["1.0"] * 3, [SHOP])
+
+
+@pytest.mark.system
+def test_promotion_awaits_only_deployments_that_change_the_source(world):
+    world.edit(STAGING, ["environment"], "staging")
+    deploy(world, "image set staging 1.1")
+    world.round()
+    for number in (12, 13):
+        deploy(world, f"preview staging {number} 1.2")
+        image(world, "set shop --from staging")
+    image(world, "set shop --from staging-pr-12", 3)
+    deploy(world, "image set staging 1.2")
+    image(world, "set shop --from staging", 3)
+    assert tags(world, "shop") == ["1.1"] * 3
+
+
+@pytest.mark.system
+def test_a_release_that_reaches_no_service_fails(world):
+    deploy(world, "image set shop@athens 1.1", "image set staging 1.2")
+    for option in ("--sync", "--pr"):
+        assert image(world, f"set shop 1.2 {option}", 1)["overriding"] == ["shop@athens"]
+        assert not changed_since(world, "origin/main")
+
+
+@pytest.mark.system
+def test_rolling_back_staging_never_changes_production(world):
+    world.edit(STAGING, ["environment"], "staging")
+    good = deploy(world)
+    world.write("values/shop.yaml", "mesh: {env.LEVEL: debug}\n")
+    deploy(world, "image set staging 1.1")
+    for number in (12, 13):
+        deploy(world, f"preview staging {number} 1.2")
+    result = roll_back(world, "staging --yes")["rollback"]
+    assert (result["others"], len(result["warnings"])) == ([], 1)
+    assert (tags(world, "staging"), changed_since(world, "HEAD")) == (["1.0"] * 3, [STAGING])
+
+    replace_text(world.mesh / MODULE, "example/shop", "example/store")
+    deploy(world)
+    roll_back(world, f"staging --yes --to {good}", 3)
+
+
+@pytest.mark.system
+def test_a_catalogue_update_names_the_overrides_that_it_misses(world, monkeypatch):
+    image(world, "set staging 1.1")
+    before, warnings = open_mesh(world.mesh), []
+    monkeypatch.setattr(catalogues, "warn", warnings.append)
+    catalogues.evaluate_change(before, before, ())
+    image(world, "set shop 1.2")
+    catalogues.evaluate_change(before, open_mesh(world.mesh), ())
+    assert ["staging@athens" in each for each in warnings] == [True]

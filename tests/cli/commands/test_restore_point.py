@@ -16,6 +16,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.save_edits import save_edit
 from gitmesh.core.model.backup import DAY, Point
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.format_versions import V0_4
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.vault.local_reveal import value_in_use
@@ -146,3 +147,25 @@ def test_point_may_predate_a_mounted_subdirectory(saved: World) -> None:
     saved.deploy()
     assert not pull(saved) and note(saved).read_text() == "first"
     assert note(saved).with_name("socket").is_dir()
+
+
+@pytest.mark.real
+@pytest.mark.system
+def test_restore_resets_an_overridden_image_in_the_assignment(saved: World) -> None:
+    file, (container,) = (
+        "assignments/athens/notes.yaml",
+        open_mesh(saved.mesh).mesh.modules["notes"].containers,
+    )
+    saved.edit("mesh.yaml", ["gitmesh"], V0_4)
+    saved.edit(file, ["images", container], f"1.1@sha256:{'b' * 64}")
+    deploy(saved)
+    saved.round()
+
+    restore(saved)
+
+    assert git(saved.mesh, "diff", "--name-only", "HEAD~") == file
+    assert open_mesh(saved.mesh).mesh.assignments[APP].images == {container: f"1.0@sha256:{'a' * 64}"}
+    saved.deploy()
+    saved.round()
+    pull(saved)
+    assert note(saved).read_text() == "first"
