@@ -12,7 +12,7 @@ from gitmesh.app.workspace.save_edits import Changes
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.resolve.data_copies import copy_problem, data_keys, describe_key
+from gitmesh.core.resolve.data_copies import ADMIN, copy_problem, data_keys, describe_key
 
 
 def require_copy_source(checkout: Checkout, id_: str, name: str) -> Assignment:
@@ -29,8 +29,9 @@ def require_copy_source(checkout: Checkout, id_: str, name: str) -> Assignment:
 def borrow_keys(checkout: Checkout, id_: str, source: Assignment, names: Sequence[str]) -> Changes:
     """Return the changes that make `id_` use the keys `names` of `source`. Raises UsageError."""
     draft, module = open_assignment(checkout, id_)
+    known = [name for name in data_keys(module) if name != ADMIN]
     for name in names:
-        if name not in (known := data_keys(module)):
+        if name not in known:
             raise UsageError(
                 f"{source.id} has no key `{name}`\n--with-key accepts: {', '.join(known) or 'none'}"
             )

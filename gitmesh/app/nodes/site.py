@@ -19,12 +19,11 @@ from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.resolve.data_copies import ADMIN
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.trust.secret import Secret
 
-ADMIN = "admin"
-"""The conventional name of a module's first administrator and of that user's secret."""
 _TIMEOUT_SECONDS = 10
 
 

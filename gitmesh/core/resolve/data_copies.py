@@ -20,6 +20,9 @@ from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.upgrades import image_data_versions, versioned_containers
 
+ADMIN = "admin"
+"""The conventional name of a module's first administrator and of that user's secret."""
+
 
 def assignments_by_identity(mesh: Mesh) -> dict[str, Assignment]:
     return {identity_of(each, None): each for each in mesh.assignments.values()}
@@ -39,6 +42,8 @@ def copy_problem(mesh: Mesh, source: Assignment, target: Assignment) -> str | No
         return f"{source.id} runs `{source.source_module}`, not `{target.source_module}`"
     if target.environment == PRODUCTION:
         return f"{target.id} is in production, whose data is never replaced with a copy"
+    if target.shared:
+        return f"{target.id} is shared, so production may depend on its data"
     if target.disposable:
         return "a preview runs unreviewed code, so it gets no other service's data"
     if any(each.provisioner for each in mesh.modules[source.module].provides.values()):
@@ -63,6 +68,8 @@ def describe_key(mesh: Mesh, source: Assignment, target: Assignment, name: str) 
     """Return whether `target` has the key `name` of `source`, and what that means for a copy."""
     if target.keys_from.get(name) == source.keys_from.get(name, identity_of(source, None)):
         return True, f"{target.id} in {target.environment} can read it"
+    if name == ADMIN:
+        return False, f"the copied administrator keeps this password; reset it in {target.id}"
     if data_keys(mesh.modules[source.module]).get(name) is RotationMode.NEVER:
         effect = f"{target.id} cannot read copied data that this key encrypts"
     else:
@@ -99,6 +106,8 @@ def check_borrowed_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
                 problem = "no assignment has that identity"
             elif binding is None or not binding.borrowed:
                 problem = "both services must use it as a secret with `takes: never` or `takes: first-start`"
+            elif name == ADMIN:
+                problem = f"it is the login of the administrator of {source.id}, not a key"
             elif name in source.keys_from:
                 problem = f"{source.id} itself uses the key of {source.keys_from[name]}"
             else:

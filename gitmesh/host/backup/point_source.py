@@ -20,12 +20,14 @@ from gitmesh.host.backup.download import RESULT, download, download_batches, mer
 from gitmesh.host.backup.job import node_storage
 from gitmesh.host.backup.points import MANIFEST, parse_manifest, repository_of
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, literal_pattern
+from gitmesh.host.backup.saved_logins import find_saved_logins
 from gitmesh.host.data.drivers.base import (
     DUMP,
     DownloadError,
     NoSpaceError,
     NotYetError,
     PartContext,
+    RehearsalError,
     TransferError,
 )
 from gitmesh.host.data.drivers.bucket_index import INDEX
@@ -70,6 +72,7 @@ class PointSource(Struct, frozen=True):
         if not (receipt.exists() and any(into.iterdir())):  # a later step may be repeating this one
             fsops.remove(receipt)
             self._download(into)
+            self._check_no_logins(into)
             run_to_end("sync", "--file-system", str(into))
             fsops.write(receipt, b"")
         with fsops.RootDir(into) as folder:
@@ -129,7 +132,7 @@ class PointSource(Struct, frozen=True):
 
     def largest_download(self) -> int:
         """Return the size of the largest of `batches`, or else of the whole part."""
-        return max((each.size for each in self.batches()), default=self.extent().size)
+        return max((each.size for each in self.batches()), default=0) or self.extent().size
 
     def largest_archive(self) -> int:
         """Return an upper bound for the size of one archive that a bucket's provider receives."""
@@ -143,6 +146,7 @@ class PointSource(Struct, frozen=True):
     def export_batch(self, index: int, work: Path) -> None:
         """Download one of `batches` to the folder `RESULT` in `work`."""
         self._export_batch(self.batches(), index, work)
+        self._check_no_logins(work / RESULT)
 
     def _export_batch(self, batches: tuple[RestoreBatch, ...], index: int, work: Path) -> None:
         batch = batches[index]
@@ -299,6 +303,18 @@ class PointSource(Struct, frozen=True):
                 if manifest.was.get(name, name) == (declared[part.name].was or part.name):
                     return name
         raise TransferError(f"the restore point does not contain {part.name}")
+
+    def _check_no_logins(self, folder: Path) -> None:
+        """Abort a copy whose settings would let the target write to the source's database or bucket."""
+        transfer, part = self.context.transfer, self.context.part
+        if not transfer.copy_of or part.target.kind is not Storage.DIRECTORY:
+            return
+        if logins := find_saved_logins(folder, self.bundle, transfer.copy_of):
+            raise RehearsalError(
+                f"a file in {part.name} contains the current password of {', '.join(logins)}; revert the "
+                f"restore's commit, run `gitmesh rotate {' '.join(logins)} --sync`, and repeat the restore "
+                f"with `--at {part.source.location}`"
+            )
 
     def _check_keys(self, repository: Repository, manifest: Manifest) -> None:
         """Raise `TransferError` if the application would get a key that cannot decrypt the restored data."""

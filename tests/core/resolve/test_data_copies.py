@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+
+import jsonschema_rs
 import pytest
 
 from gitmesh.core.data.confirmations import apply_confirmations
@@ -9,9 +12,11 @@ from gitmesh.core.declare.inputs import digest_inputs
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.report.plan import as_json
 from tests.cli.commands.test_backup import MODULE
 from tests.core.commit_sequence import declared, resolve_next
 from tests.core.resolve.test_transfers import START, deploy
+from tests.real import PROJECT
 
 pytestmark = pytest.mark.rule("G8")
 SOURCE, TARGET = "assignments/athens/notes.yaml", "assignments/sparta/test.yaml"
@@ -47,6 +52,8 @@ def test_staging_node_receives_only_the_key_in_the_plan(first, settings, verb, s
         (verb, "notes@athens.key"),
     ]
     assert "athens" not in plan.nodes
+    schema = json.loads((PROJECT / "schemas/plan.json").read_text())
+    jsonschema_rs.validate(schema, as_json(plan, None, None, "deploy"))
 
 
 def test_key_without_a_copy_is_planned_and_affects_its_owners_node(first):
@@ -79,6 +86,7 @@ def test_copy_runs_once_and_needs_no_backups_of_staging(first):
 
 REFUSED = {
     "swapped": {SOURCE: copy("test_sparta")},
+    "shared target": {TARGET: f"{STAGING}shared: true\n{copy()}"},
     "itself": {TARGET: STAGING + copy("test_sparta")},
     "other module": {TARGET: STAGING + copy("app_athens")},
     "unknown source": {TARGET: STAGING + copy("nobody")},
@@ -106,3 +114,21 @@ def test_older_formats_are_refused():
     )
     gated = {each.at.keys for each in found.refusals if each.code is Code.RELEASE_NEEDED}
     assert gated >= {("restore",), ("keys-from",)}
+
+
+def test_administrators_password_is_never_lent():
+    module = MODULE.replace("key:", "admin:").replace("never", "first-start")
+    changes = {"modules/notes/module.yaml": module, TARGET: STAGING + "keys-from: {admin: notes_athens}\n"}
+    assert resolve_next(Record(), START, MESH, changes)[1] == {Code.RESTORE_REFUSED}
+
+
+@pytest.mark.parametrize("settings", [KEY, copy()])
+def test_preview_neither_inherits_nor_requests_production_data(first, settings):
+    path, preview = (
+        "assignments/delphi/test-pr-1.yaml",
+        "disposable: {of: test, expires: '2030-01-01T00:00:00Z'}\n",
+    )
+    node = declared(deploy(first.record, MESH, {TARGET: STAGING + settings, path: preview}), "delphi")
+    assert "test-pr-1@delphi.key" in node.secrets
+    assert "notes@athens.key" not in node.secrets and not node.transfers
+    assert resolve_next(first.record, START, MESH, {path: preview + settings})[1] == {Code.RESTORE_REFUSED}
