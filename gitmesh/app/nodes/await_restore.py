@@ -38,7 +38,13 @@ def await_restore(
                 if each.reason is Reason.TRANSFERRING and each.subject in ids:
                     activities.add(f"{each.subject} {each.message}")
         for id_ in ids:
-            if restore_phase(checkout, round_.status, id_) is TransferPhase.ABORTED:
+            phase = restore_phase(checkout, round_.status, id_)
+            if phase is TransferPhase.CANCELLED:
+                raise CommandError(
+                    f"a later commit cancelled the restore of {id_}, and its data is unchanged\n"
+                    "request the restore again, or revert its commit to undo any change of images or keys"
+                )
+            if phase is TransferPhase.ABORTED:
                 details = WaitResult(Outcome.FAILED, round_, list(ids)).describe(folder)
                 raise CommandError(
                     f"{id_} was not restored, and its data is unchanged\n\n{details}\n\n"

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.data.marker import AwaitedContent, Marker
 from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.condition import Reason
@@ -69,7 +70,8 @@ class ApplicationBackup(BackupJob):
         done = {each.transfer.id for each in journals if each.progress.phase is TransferPhase.DONE}
         transfers = {each.id for each in bundle.declaration.transfers.values() if each.as_ == self.identity}
         copies = {each.id for each in bundle.declaration.transfers.values() if each.copy_of == id_}
-        self._in_transfer = bool((transfers | copies) - done)
+        ended = {each.transfer.id for each in journals if each.progress.phase in OUTCOMES}
+        self._in_transfer = bool(transfers - done or copies - ended)
         self._restored, refused = 0, set()
         for each in (*load_receipts(node.root), *journals):
             if each.transfer.as_ != self.identity or not each.transfer.has_source(Storage.POINT):

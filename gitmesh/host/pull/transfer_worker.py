@@ -334,7 +334,10 @@ class _TransferWorker:
         """Record what the node is waiting for, and return the polling interval."""
         if not step.nodes:
             return None
-        if self._own.phase is not Phase.PREPARING or not any((self._own.relayed or {}).values()):
+        reader = self._peers.get(self._executor.transfer.reader, TransferProgress())
+        if self._is_downloading and (batch := sum((reader.relayed or {}).values())):
+            self._note(f"waiting for {', '.join(step.nodes)} after batch {batch}")
+        elif self._own.phase is not Phase.PREPARING or not any((self._own.relayed or {}).values()):
             self._note(f"waiting for {', '.join(step.nodes)}")  # between batches, keep showing the bytes
         is_late = self._clock() - self._executor.journal.started > handover.SILENT_SECONDS
         joined = {name for name, each in self._peers.items() if each.attempt == self._own.attempt}

@@ -10,15 +10,21 @@ from io import BytesIO
 import pytest
 
 from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.await_restore import await_restore
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.identity import dns_label
+from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.adapters.base import RejectedError
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup import point_source
+from gitmesh.host.backup.job import BackupJob
+from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE
+from gitmesh.host.pull.application_backup import ApplicationBackup
 from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.vault.local_reveal import value_in_use
 from tests.cli.commands.test_backup import APP, backup, declared, deploy, gitmesh, notes, run_on  # noqa: F401 - a fixture
@@ -199,3 +205,61 @@ def test_key_arrives_with_the_data_and_a_revert_takes_it_away(notes, monkeypatch
     restore(world)  # staging's own point, taken after the copy
     settle(world)
     assert (copy / "note").read_text() == "first"
+
+
+def test_saved_login_stops_the_copy_until_it_is_rotated(site, monkeypatch):
+    world, node, _, _ = site
+    settings = b"password = " + secret(world, f"{APP}.database").reveal()
+    note(world).write_bytes(settings)
+    point = run_on(world, "athens")["point"]["id"]
+    world.pull("athens")
+    options = ("--from=notes", f"--at={point}", "--only=data")
+
+    restore(world, *options)
+    deploy(world)
+    for _ in range(4):
+        results = world.round(world.pass_time(20))
+    assert [each.phase for each in results[node].transfers.values()] == [TransferPhase.ABORTED]
+    assert not list((world.root(node) / COPY).parent.rglob("note"))
+    assert not list((world.root("athens") / TRANSFERS).rglob("note"))
+
+    tasks = set()
+    with monkeypatch.context() as patch:
+        patch.setattr(ApplicationBackup, "perform", lambda job, task, *_, **__: tasks.add((job.name, task)))
+        patch.setattr(BackupJob, "due_times", lambda job: {} if tasks else {BackupTask.PRUNE: 0})
+        world.pull("athens")
+    assert (APP, BackupTask.PRUNE) in tasks
+
+    git(world.mesh, "revert", "--no-edit", git(world.mesh, "log", "-1", "--format=%H", "--", "assignments"))
+    assert gitmesh(world, "rotate", f"{APP}.database", "-y").exit_code == 0
+    settle(world)
+    restore(world, *options)
+    settle(world)
+    assert (world.root(node) / COPY / "note").read_bytes() == settings
+    for planted in (note(world), world.root(node) / COPY / "note"):  # the canary check covers other files
+        planted.unlink()
+
+
+def test_copy_shows_progress_and_fails_without_its_source(notes, monkeypatch):  # noqa: F811 - a fixture
+    world = notes
+    for number in range(8):
+        note(world).with_name(str(number)).write_bytes(os.urandom(1000))
+    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.write("assignments/sparta/notes-staging.yaml", STAGING)
+    settle(world)
+    monkeypatch.setattr(point_source, "BATCH_BYTES", 1000)
+    restore(world, "--from=notes")
+    deploy(world)
+    shown = [world.round()["sparta"].conditions[0].message for _ in range(4)]
+    assert shown[-1] != shown[-2]
+
+    git(world.mesh, "rm", "-q", "assignments/athens/notes.yaml")
+    world.edit("mesh.yaml", ["allow", "drop"], ["athens"])
+    for key in ("origin", "mailbox"):
+        world.edit("mesh.yaml", [key], world.origin)
+    deploy(world)
+    for _ in range(2):
+        world.round()
+    assert not list((world.root("athens") / TRANSFERS).glob("*/parts"))
+    with pytest.raises(CommandError):
+        await_restore(world.mesh, ["notes-staging@sparta"], 0, print)

@@ -85,7 +85,7 @@ class DatabaseTarget(Struct, frozen=True):
             raise
         if self.on_restored:
             self.on_restored(restored)
-        elif self.context.part.source.is_live:
+        elif self.context.part.source.is_live or self.context.transfer.copy_of:
             self.context.remark(restored.remarks)
         return restored.kept
 
