@@ -515,10 +515,12 @@ def _consumer_steps(
     before = {each.to: each for each in old.consumers}
     after = {each.to: each for each in new.consumers}
     in_use = {each.as_ for each in new.consumers}  # a consumer that moves keeps its identity
+    purged = {f"{each.assignment}.{each.requirement}" for each in change.new.purging.values()}
     for to in sorted(before.keys() | after.keys()):
         if to not in after:
             yield Step(Verb.RETIRE_LOGIN if before[to].secret else Verb.STOP_SERVING, to)
-            if old.adapter is not None and before[to].secret and before[to].as_ not in in_use:
+            is_left = before[to].as_ not in in_use and to not in purged
+            if old.adapter is not None and before[to].secret and is_left:
                 yield Step(Verb.KEEP_DATA, f"{contract} {before[to].as_}", (f"of {to}",))
         elif to not in before:
             yield Step(_consumer_verb(after[to]), to, (after[to].as_,))

@@ -135,7 +135,8 @@ def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) ->
 
 
 def _handed_missing_refusal(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Refusal:
-    first = readers[0]
+    # A preview only inherits the value, so prefer its template.
+    first = min(readers, key=lambda each: bool(mesh.assignments[each.assignment].disposable))
     assignment = mesh.assignments[first.assignment]
     requirement = configured_module(mesh, assignment).requires[first.id.rpartition(".")[2]]
     more = f" (also needed by {len(readers) - 1} more)" if len(readers) > 1 else ""

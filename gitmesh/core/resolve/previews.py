@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, Requirement
 from gitmesh.core.model.preview import close_fix, preview_number, preview_refusal
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, drop_fix
@@ -38,6 +38,16 @@ def check_previews(draft: ResolutionDraft) -> Iterator[Refusal]:
         else:
             yield from _check_shared_secrets(draft, preview, requirements)
     yield from _check_limit(draft, [each for each, _ in previews])
+
+
+def without_inherited_refusals(mesh: Mesh, refusals: Sequence[Refusal]) -> Iterator[Refusal]:
+    """Omit a preview's refusal if its template has the same one, because fixing that fixes both."""
+    refused = {(module_of(each.subject), each.subject.partition(".")[2], each.code) for each in refusals}
+    for each in refusals:
+        id_, _, requirement = each.subject.partition(".")
+        disposable = mesh.assignments[id_].disposable if id_ in mesh.assignments else None
+        if not (disposable and (disposable.of, requirement, each.code) in refused):
+            yield each
 
 
 def with_close_fix(draft: ResolutionDraft, refusal: Refusal) -> Refusal:

@@ -70,7 +70,7 @@ from gitmesh.core.resolve.kept_images import bind_kept_images, with_kept_images
 from gitmesh.core.resolve.mass_removal import used_allowances
 from gitmesh.core.resolve.node_renames import check_renamed_nodes, renamed_nodes
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports, with_former_ports
-from gitmesh.core.resolve.previews import with_close_fix
+from gitmesh.core.resolve.previews import with_close_fix, without_inherited_refusals
 from gitmesh.core.resolve.provider_changes import provider_change_refusals, provider_was_unassigned
 from gitmesh.core.resolve.registries import registry_credentials
 from gitmesh.core.resolve.release_images import with_release_images
@@ -188,7 +188,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     ]
     checks = CHECKS if validate else ()
     refusals = [*stage_refusals, *folder_refusals, *(each for check in checks for each in check(draft))]
-    refusals = [with_close_fix(draft, each) for each in refusals]
+    refusals = [with_close_fix(draft, each) for each in without_inherited_refusals(mesh, refusals)]
     return Resolution(
         mesh=mesh,
         bindings=bindings,

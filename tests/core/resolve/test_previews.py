@@ -108,6 +108,8 @@ def test_opening_and_closing_restart_nothing_and_leave_no_record():
     opened = resolved(previews(1), before.record)
     closed = resolved(CLOSED, opened.record)
     assert restarted(before, opened) == restarted(opened, closed) == set()
+    verbs = {step.verb for each in plan_mesh(opened, closed).nodes["athens"] for step in each.steps}
+    assert Verb.RETIRE_LOGIN in verbs and Verb.KEEP_DATA not in verbs
     assert {each.requirement for each in closed.record.purging.values()} >= {"data", "database"}
     assert resolved(CLOSED, closed.record).record == closed.record
     purged = resolved(CLOSED, apply_confirmations(closed.record, closed.record.purging))
@@ -157,3 +159,12 @@ def test_limit_blames_the_new_preview():
 def test_replacing_many_is_neither_a_mass_removal_nor_a_rename():
     record = resolved(previews(*range(2, 12)) | edited("mesh.yaml", "# ours", "previews: {limit: 10}")).record
     resolved(previews(1), record)
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [("pins: {database: x@athens}", Code.PIN_BAD), ("  env.A: {secret: x}", Code.HANDED_MISSING)],
+)
+def test_inherited_mistake_is_refused_once_in_the_template(line, code):
+    (refusal,) = resolved(previews(1, 2) | {STAGE: FILES[STAGE] + line}, refused=[code]).refusals
+    assert refusal.at.file == STAGE
