@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from pathlib import Path
 
@@ -17,9 +18,15 @@ from gitmesh.core.model.ids import module_of
 _EXAMPLE = "gitmesh preview shop-staging 12 v42"
 
 
+def _parse_number(text: str) -> int:
+    if not re.fullmatch(r"[1-9][0-9]{0,8}", text):
+        raise click.BadParameter(f"{text!r} is not a pull request's number. Example: {_EXAMPLE}")
+    return int(text)
+
+
 @click.command(epilog=f"Example: {_EXAMPLE}")
 @click.argument("service", required=False, metavar="[NAME[@NODE]]", shell_complete=completers.services)
-@click.argument("number", required=False, type=click.IntRange(1, 999_999_999))
+@click.argument("number", required=False, type=_parse_number)
 @click.argument("tag", required=False)
 @click.option(
     "--close", is_flag=True, help="Delete the preview and its data. Without NUMBER, all previews of NAME."

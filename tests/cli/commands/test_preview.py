@@ -54,6 +54,7 @@ def test_update_postpones_pruning(mesh, registry, monkeypatch):
     ("files", "arguments", "code"),
     [
         ({}, "stage 1", 2),
+        ({}, "stage 0 --close", 2),
         ({}, "stage 1 missing", 1),
         ({}, "stage 1 ghcr.io/example/other:2", 2),
         ({}, "shop 1 2", 3),
@@ -88,3 +89,8 @@ def test_closing_succeeds_after_the_template_is_gone(mesh):
 
 def test_production_points_to_its_existing_staging(mesh):
     assert "`stage`" in gitmesh("preview", "shop", "1", "2", "--repo", mesh).output
+
+
+def test_branch_name_as_number_gets_an_example(mesh):
+    done = gitmesh("preview", "stage", "fix-login", "2", "--repo", mesh)
+    assert done.exit_code == 2 and "gitmesh preview shop-staging 12 v42" in done.output
