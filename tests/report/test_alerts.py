@@ -20,6 +20,7 @@ from tests.real import PROJECT, require
 DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "is down", Severity.FAILED, 60)
 WAITS = Condition("gitea@sparta", Reason.AWAITS_VAULT, "waits", since=60)
 LATE = Condition("gitea@sparta", Reason.BACKUP_OVERDUE, "is late", since=60)
+NUMBERED = replace(DOWN, subject="shop-pr-1@sparta.database")
 PAUSED = PullResult("sparta", paused=ReportedPause("repair", 9999))
 ALERTS = (
     "GitmeshNodeSilent",
@@ -46,6 +47,8 @@ def with_backup(due: int, *uncovered: str) -> PullResult:
         (with_backup(60, 'postgres@sparta.a"b'), 0, 60, "GitmeshDataNotBackedUp"),
         (replace(with_backup(-7200), conditions=[LATE]), 0, 60, "GitmeshBackupLate"),
         (PAUSED, 0, 5, None),
+        (PullResult("sparta", conditions=[NUMBERED]), 1, 60, "GitmeshFailed"),
+        (PullResult("sparta", conditions=[NUMBERED], previews=("shop-pr-1@sparta",)), 1, 60, None),
         (PullResult("sparta", conditions=[DOWN, DOWN]), 1, 60, "GitmeshFailed"),
         (PullResult("sparta", stale="git is gone"), 75, 60, "GitmeshTakesNoDeploys"),
         (None, 1, 60, "GitmeshTakesNoDeploys"),

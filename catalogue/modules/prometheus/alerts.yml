@@ -11,7 +11,9 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has not pulled for 20 minutes'
       - alert: GitmeshFailed
-        expr: gitmesh_condition_since_timestamp_seconds{severity=~"failed|overdue", subject!~".+-pr-[0-9]+@.+"}
+        expr: |
+          gitmesh_condition_since_timestamp_seconds{severity=~"failed|overdue"}
+            unless on (instance, subject) gitmesh_preview_condition
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -314,6 +314,7 @@ def _build_assignment_spec(
         connects=tuple(sorted(connects)),
         outbound=assignment.outbound and tuple(str(ip_network(each)) for each in assignment.outbound),
         stopped=assignment.stopped,
+        disposable=assignment.disposable is not None,
         health_hosts=health_hosts(resolution.reader, own_bindings, containers)
         if can_read(resolution.formats, V0_4)
         else {},

@@ -389,6 +389,7 @@ class AssignmentSpec(Struct, frozen=True):
     """The ports that the assignment's requirements and its `connects` key open."""
     outbound: tuple[str, ...] | None = None
     """The only networks outside the mesh that it may reach. None means all but link-local ones."""
+    disposable: bool = False
 
     @property
     def destinations(self) -> set[Destination]:

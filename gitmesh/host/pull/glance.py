@@ -76,6 +76,7 @@ class Glance(Struct, frozen=True):
     """The keys of the WireGuard peers that must be connected, or None without WireGuard."""
     hub: Any = None
     """A hub's `HubSnapshot` as JSON."""
+    previews: tuple[str, ...] = ()
 
     def is_unchanged(self, root: RootDir, now: int) -> bool:
         """Return whether the snapshot still matches. Raises `RepoError`, `ContainerError` and OSError."""
@@ -110,7 +111,9 @@ def glance(path: Path, now: int) -> PullResult | None:
     with unclear, apply_lock(path / HOME), RootDir(path) as root:
         saved = codec.decode(Glance, json.loads(root.read(GLANCE_FILE)))
         if saved.is_unchanged(root, now):
-            idle = PullResult(saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs)
+            idle = PullResult(
+                saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs, previews=saved.previews
+            )
             if saved.hub is None:
                 return idle
             from gitmesh.host.pull.hub_glance import HubSnapshot  # lazy: it loads the cryptography

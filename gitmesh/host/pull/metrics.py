@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gitmesh import __version__, fsops
+from gitmesh.core.model.ids import assignment_of
 from gitmesh.host.node.settings import OFF, Settings
 
 if TYPE_CHECKING:
@@ -71,6 +72,10 @@ def _result_metrics(result: PullResult) -> Iterator[str]:
     for (subject, reason, severity), seconds in sorted(since.items()):
         labels = f'subject="{subject}",reason="{reason}",severity="{severity}"'
         yield f"gitmesh_condition_since_timestamp_seconds{{{labels}}} {seconds}"
+    if of_previews := {subject for subject, _, _ in since if assignment_of(subject) in result.previews}:
+        yield "# HELP gitmesh_preview_condition Subjects of current conditions that belong to a preview."
+        yield "# TYPE gitmesh_preview_condition gauge"
+        yield from (f'gitmesh_preview_condition{{subject="{each}"}} 1' for each in sorted(of_previews))
     waits, fails = {each.assignment for each in result.waiting}, {each.subject for each in result.failed}
     yield "# HELP gitmesh_assignment State of each assignment: applied, waiting or failed."
     yield "# TYPE gitmesh_assignment gauge"

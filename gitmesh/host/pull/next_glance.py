@@ -126,6 +126,7 @@ def next_glance(
         node=node.name,
         seq=result.seq,
         runs=result.runs or (),
+        previews=result.previews,
         remarks=tuple(result.remarks),
         since=max(times),
         until=min(expires, Sender(node, newest).resend_at(min(times))),

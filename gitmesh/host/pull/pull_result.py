@@ -58,6 +58,7 @@ class PullResult(Struct):
     remarks: list[str] = field(default_factory=list)
     runs: tuple[str, ...] | None = None
     """The applied assignments, including removed ones that could not be stopped; None if not checked."""
+    previews: tuple[str, ...] = ()
     stands: tuple[AssignmentNote, ...] = ()
     proven: tuple[str, ...] = ()
     """The rollout's modules that were healthy on this node for the required time."""

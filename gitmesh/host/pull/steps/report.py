@@ -74,6 +74,10 @@ def report(
     elif verified.paused is not None:
         result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
+    if current is not None:
+        result.previews = tuple(
+            id_ for id_, each in current.declaration.assignments.items() if each.disposable
+        )
     result.backups = backups
     result.remarks += backups.remarks
     result.remarks += map(purged_message, backups.purged)
