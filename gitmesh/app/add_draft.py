@@ -138,6 +138,7 @@ class Addition(Struct, frozen=True):
                 for server in sorted(storage_to_duplicate(draft.after().mesh, id_)):
                     reason = f"`{self._environment(node)}` needs its own {server}"
                     draft.checkout = self._with_server(draft.checkout, server, node, reason)
+                self._announce_production(draft.after(), id_)
                 self.listener.show_notes(share_mesh_wide_providers(draft, id_))
                 self.listener.show_notes(omitted_setting_notes(draft.after().mesh, id_))
             self.listener.show_notes(complete_assignment(draft, module, id_, self.prompter))
@@ -146,6 +147,16 @@ class Addition(Struct, frozen=True):
 
     def _environment(self, node: str) -> str:
         return self.wishes.environment or default_environment(self.tree, self.name, node)
+
+    def _announce_production(self, after: Checkout, id_: str) -> None:
+        """Point out the default, because an instance may be meant as staging."""
+        added = after.mesh.assignments.get(id_)
+        if added and added.instance_of and added.environment == PRODUCTION and not self.wishes.environment:
+            note = (
+                f"{self.name} will be in production and use production's servers\n"
+                "to keep it apart, pass another environment, such as --environment staging"
+            )
+            self.listener.show_notes([note])
 
     def _check_same_environment(self, id_: str) -> None:
         """Refuse to take an existing service out of its environment, which a forgotten --instance would."""

@@ -8,13 +8,15 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.names import select_ids
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
 from gitmesh.app.nodes.pinned_tags import with_pinned_tags
-from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
 from gitmesh.core.model.ids import module_of
+from gitmesh.repo.git.approved_commit import fetch_deployed
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.mesh_file import notify_of
@@ -38,9 +40,23 @@ def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
 
 
 def read_status_with_versions(repo: Path | None, credentials: Path | None) -> Overview:
-    """Like `read_status`, but also search the history for edited image tags."""
+    """Like `read_status`, but also search the history for edited image tags and previews' expiry."""
     with status_errors(repo):
-        return Overview.of(with_pinned_tags(collect_status(repo, credentials), open_settings(repo)))
+        status, checkout = collect_status(repo, credentials), open_settings(repo)
+        return Overview.of(_with_preview_expiry(with_pinned_tags(status, checkout), checkout))
+
+
+def _with_preview_expiry(status: MeshStatus, checkout: Checkout) -> MeshStatus:
+    """Read each preview's expiry from origin's main, because deployments do not contain it."""
+    if not status.previews:
+        return status
+    services = dict(status.services)
+    with suppress(CommandError, RepoError):  # an unreadable main must not hide the running services
+        fetch_deployed(checkout.folder, checkout.mesh.branch)
+        for id_, each in open_mesh(checkout.folder, "origin/main", quiet=True).mesh.assignments.items():
+            if each.disposable and id_ in services:
+                services[id_] = replace(services[id_], expires=each.disposable.expires)
+    return replace(status, services=services)
 
 
 @contextmanager

@@ -26,6 +26,7 @@ class ServiceFacts(Struct, frozen=True):
     """The findings of the weekly image check, by container."""
     environment: str = PRODUCTION
     instance_of: str | None = None
+    expires: str = ""
 
     def describe_updates(self) -> str:
         """Return the newer tags, or an empty string."""

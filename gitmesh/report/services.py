@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct, to_builtins
 
@@ -33,6 +33,7 @@ class Service(Struct, frozen=True, rename="kebab"):
     """The state in the node's report, which `state` refines."""
     update: str = ""
     environment: str = PRODUCTION
+    expires: str = ""
 
     @property
     def json_state(self) -> str:
@@ -44,8 +45,9 @@ class Service(Struct, frozen=True, rename="kebab"):
     def as_json(self) -> Json:
         fields = to_builtins(self)
         del fields["reported"]
-        if not self.update:
-            del fields["update"]
+        for optional in ("update", "expires"):
+            if not fields[optional]:
+                del fields[optional]
         return fields | {"state": self.json_state, "overdue": self.state == OVERDUE}
 
 
@@ -66,6 +68,7 @@ def services_of(overview: Overview) -> list[Service]:
                     state=overview.states[id_],
                     reported=state,
                     environment=facts.environment,
+                    expires=facts.expires,
                     urls=facts.urls,
                     images=images,
                     update=facts.describe_updates(),
@@ -94,10 +97,14 @@ def service_table(services: Iterable[Service], now: int, screen: Screen) -> Iter
         yield from _format_rows(group, now, screen)
 
 
-def _format_rows(services: Iterable[Service], now: int, screen: Screen) -> Iterator[str]:
+def _format_rows(services: Sequence[Service], now: int, screen: Screen) -> Iterator[str]:
+    headings = ["SERVICE", "NODE", "STATE", "URL", "VERSION", "LAST BACKUP"]
+    if any(each.expires for each in services):
+        headings.append("EXPIRES")
     rows = []
     for each in services:
         backup = format_ago(each.last_backup, now) if each.last_backup else ""
         version = f"{each.version} -> {each.update}" if each.update else each.version
-        rows.append((each.module, each.node, each.state, " ".join(each.urls), version, backup))
-    return screen.table(("SERVICE", "NODE", "STATE", "URL", "VERSION", "LAST BACKUP"), rows)
+        row = (each.module, each.node, each.state, " ".join(each.urls), version, backup, each.expires)
+        rows.append(row[: len(headings)])
+    return screen.table(headings, rows)

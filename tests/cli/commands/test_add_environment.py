@@ -230,3 +230,29 @@ def test_staging_names_omitted_settings_and_can_be_selected(world):
 def test_values_for_an_unused_environment_warn_once(environment, count):
     result = run(f"set gitea env.A=1 env.B=2 --environment {environment} --format json")
     assert len(json.loads(result.stdout)["notes"]) == count
+
+
+@pytest.mark.usefixtures("in_mesh")
+@pytest.mark.parametrize("option", ["", "--environment production"])
+def test_instance_offers_another_environment_before_the_confirmation(world, option):
+    prepare(world)
+    output = run(f"add gitea --instance trial --node athens {option}", status=2).output
+    assert ("--environment" in output) == (not option)
+
+
+@pytest.mark.usefixtures("in_mesh")
+def test_preview_is_known_to_its_node_and_listed_with_its_latest_expiry(world):
+    world.write(
+        "modules/shop/module.yaml",
+        f"module: shop\ncontainers: {{web: {{image: 'ghcr.io/a/b:1@sha256:{'1' * 64}'}}}}",
+    )
+    world.write("assignments/athens/shop.yaml", "environment: staging\n")
+    for expires in ("2020-01-01T12:00:00Z", "2020-01-08T12:00:00Z"):
+        world.write("assignments/athens/shop-pr-1.yaml", f"disposable: {{of: shop, expires: '{expires}'}}\n")
+        upgrade(world)
+    listed = json.loads(run("list --format json").stdout)["services"]
+    assert {each["id"]: each["expires"] for each in listed if "expires" in each} == {
+        "shop-pr-1@athens": expires
+    }
+    assert expires in run("list").stdout
+    assert world.pull("athens").previews == ("shop-pr-1@athens",)
