@@ -1,10 +1,12 @@
 """The `registry` module's logins and clean-up, with Debian's docker-registry."""
 
 import fcntl
+import os
 from threading import Timer
 
 import pytest
 
+from gitmesh.core.model.file_formats import render
 from tests.apps.browser import checked
 from tests.apps.bundled import module_folder
 from tests.apps.processes import module_processes
@@ -32,11 +34,12 @@ def log_in(registry, user):
     return client
 
 
-def clean(registry, deployed=(), backed_up=(), seconds=60):
+def clean(registry, deployed=(), seconds=60, **backed_up):
     """Run the clean-up with one daily restore point, and return its exit status."""
+    services = [" ".join([name, *(each["digest"] for each in used)]) for name, used in backed_up.items()]
     files = {
         "deployed": deployed,
-        "backed-up": backed_up,
+        "backed-up": render("yaml", {"services": services}),
         "clean": (module_folder("registry") / "clean.sh").read_text(),
     }
     for name, content in files.items():
@@ -46,6 +49,14 @@ def clean(registry, deployed=(), backed_up=(), seconds=60):
     result = registry.exec("registry", *command.split())
     print(result.said)
     return result.status
+
+
+def age_lists(registry):
+    """Let a century pass since the last clean-up."""
+    data = registry.folder / "data"
+    for each in sorted([*data.glob("backed-up/**/[12]*"), *data.glob("deployed/*")]):
+        os.utime(each, (0, 0))
+        each.rename(each.with_name(f"{int(each.name[:4]) - 100}{each.name[4:]}"))
 
 
 def is_stored(registry, image):
@@ -78,19 +89,46 @@ def test_clean_up_keeps_needed_and_recent_images(registry):
     age_by_a_day = "find /var/lib/registry/docker -mtime -1 -exec /usr/bin/touch -d yesterday {} +"
     registry.exec("registry", *age_by_a_day.split())
 
-    assert clean(registry, [index, restorable], [restorable]) == 0
-    assert clean(registry, [index]) == 0
+    assert clean(registry, [index, restorable], shop=[restorable]) == 0
+    age_lists(registry)
+    assert clean(registry, [index], shop=[index]) == 0
     assert all(is_stored(registry, each) for each in (index, *builds, restorable, recent))
     assert not is_stored(registry, overwriter)
     assert sorted(push.get(f"{SHOP}/tags/list").json()["tags"]) == ["v0", "v2"]
     blobs = {each.read_text() for each in registry.folder.glob("data/docker/registry/v2/blobs/*/*/*/data")}
     assert "unused" not in blobs and blobs > {"amd64", "arm64", "restorable", "recent"}
 
-    for each in list(registry.folder.glob("data/backed-up/*/*")):
-        each.rename(each.with_stem(f"1{each.name[1:]}"))  # a thousand years pass
-    assert clean(registry) == clean(registry) == 0
+    assert clean(registry, [index], shop=[index]) == 0
     assert not is_stored(registry, restorable)
     assert is_stored(registry, push_image(push, "v1", "unused"))
+
+
+def test_images_outlive_a_removed_service(registry):
+    push = log_in(registry, "push")
+    stateless, restorable = (push_image(push, each, each) for each in ("stateless", "restorable"))
+    registry.exec("registry", *AGE_IMAGES.split())
+    assert clean(registry, [stateless, restorable], shop=[restorable]) == 0
+
+    assert clean(registry, shop=[]) == clean(registry, shop=[]) == 0
+    assert is_stored(registry, stateless)
+    age_lists(registry)
+    assert clean(registry, shop=[]) == clean(registry, shop=[]) == 0
+    assert is_stored(registry, restorable) and not is_stored(registry, stateless)
+
+    assert clean(registry) == clean(registry) == 0  # its backups are purged
+    assert not is_stored(registry, restorable)
+
+
+def test_failed_clean_up_remembers_the_backed_up_images(registry):
+    push = log_in(registry, "push")
+    damaged, restorable = (push_image(push, each, each) for each in ("damaged", "restorable"))
+    (manifest,) = registry.folder.glob(f"data/**/{damaged['digest'].removeprefix('sha256:')}/data")
+    manifest.write_text("{")
+    registry.exec("registry", *AGE_IMAGES.split())
+    assert clean(registry, [damaged, restorable], shop=[restorable]) != 0
+    age_lists(registry)
+    assert clean(registry, shop=[]) == 0
+    assert is_stored(registry, restorable)
 
 
 def test_clean_up_waits_for_a_push(registry):

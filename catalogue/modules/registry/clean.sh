@@ -1,5 +1,5 @@
 #!/bin/sh
-# Delete the images that the mesh does not need and that were not pushed recently.
+# Delete the images that the mesh has not needed, and that nobody has pushed, recently.
 #
 # Images are kept by digest, because the push login can move any tag. The registry's API cannot list untagged
 # images, so this script unlinks manifests in the storage, and leaves their layers to the garbage collector.
@@ -14,14 +14,34 @@ print_digests() {
     grep -ohE '[0-9a-f]{64}' "$@" || [ $? = 1 ]
 }
 
-# Keep the last list of backed-up images of each day, week or month, as backups keep their last restore point.
+# Keep a service's last list of images of each day, week or month, as backups keep its last restore point.
 save_list() {
-    folder=$data/backed-up/$1 format=$2 count=$3
+    folder=$data/backed-up/$1 format=$2 count=$3 list=$4
     mkdir -p "$folder"
     # A period's last restore point may be newer than its last clean-up.
-    cat /opt/mesh/backed-up >> "$folder/$(date -d "@$(($(date +%s) - 86400))" "+$format")"
-    cat /opt/mesh/backed-up > "$folder/$(date "+$format")"
+    echo "$list" >> "$folder/$(date -d "@$(($(date +%s) - 86400))" "+$format")"
+    echo "$list" > "$folder/$(date "+$format")"
     find "$folder" -type f | sort -r | tail -n "+$((count + 2))" | xargs rm -f
+}
+
+remember_needed_images() {
+    mkdir -p "$data/deployed"
+    cat /opt/mesh/deployed >> "$data/deployed/$(date +%F)"
+
+    sed -nE 's/^ *"([^"]*)",?$/\1/p' /opt/mesh/backed-up > services
+    while read -r identity digests; do
+        # A removed service has no digests. Its restore points do not expire, so neither do its lists.
+        [ -n "$digests" ] || continue
+        save_list "$identity/daily" %F "$daily" "$digests"
+        save_list "$identity/weekly" %G-%V "$weekly" "$digests"
+        save_list "$identity/monthly" %Y-%m "$monthly" "$digests"
+    done < services
+
+    # Forget the services whose backups were purged.
+    cut -d ' ' -f 1 services > identities
+    for folder in "$data"/backed-up/*; do
+        grep -qxF "${folder##*/}" identities || rm -rf "$folder"
+    done
 }
 
 # Until its manifest arrives, the layers of a push look like garbage.
@@ -50,12 +70,19 @@ while :; do
     sleep 60
 done
 
+# Even after a failure, but last, because a full disk has no room for the lists before the deletion.
+trap remember_needed_images EXIT
+
 find_manifests > manifests
 find_manifests -mtime "-$keep_days" > recent
 print_digests manifests > stored
 sort -u -o stored stored
 print_digests /opt/mesh/deployed recent > found
 [ ! -d "$data/backed-up" ] || print_digests -r "$data/backed-up" >> found
+if [ -d "$data/deployed" ]; then
+    find "$data/deployed" -type f -mtime "+$keep_days" -exec rm {} +
+    print_digests -r "$data/deployed" >> found
+fi
 
 # An index needs the manifests that it lists, which may be indexes too.
 : > kept
@@ -82,8 +109,3 @@ awk '
 xargs rm -rf < folders
 registry garbage-collect /etc/distribution/writer.yml > /dev/null
 echo "deleted $(wc -l < expired) manifests and kept $(wc -l < kept)"
-
-# Last, because a full disk has no room for the lists before the deletion.
-save_list daily %F "$daily"
-save_list weekly %G-%V "$weekly"
-save_list monthly %Y-%m "$monthly"

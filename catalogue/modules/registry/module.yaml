@@ -14,7 +14,7 @@ requires:
   node:      {module: secret}
   # Signs the state of uploads, so that they survive a restart.
   uploads:   {module: secret}
-  # The days for which an image stays after its last push, even if the mesh does not need it.
+  # The days for which an image stays after it was last pushed or deployed.
   keep-days: {operator: {type: integer, minimum: 1, maximum: 36500}, default: 14}
   needed:    {mesh: registry}
   data:      {host: directory, owner: '1000:1000', mode: '0700', backup-live: [docker/registry/v2/blobs]}
@@ -83,4 +83,4 @@ jobs:
     files:
       /opt/mesh/clean: {from: clean.sh}
       /opt/mesh/deployed: {yaml: {digests: '${needed:deployed}'}}
-      /opt/mesh/backed-up: {yaml: {digests: '${needed:backed-up}'}}
+      /opt/mesh/backed-up: {yaml: {services: '${needed:backed-up}'}}

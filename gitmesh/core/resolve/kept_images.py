@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import asdict, replace
 
+from gitmesh.core.data.removed_backups import has_backups
 from gitmesh.core.model.backup import Retention
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import registry_of
@@ -23,7 +24,9 @@ def with_kept_images(mesh: Mesh, before: Record, after: Record) -> Record:
 
     Any host with a login counts, because it may be an alias of that registry or use it as a mirror.
     """
-    if not any(each.assignment for each in mesh.registries.values()):
+    has_registry = any(each.assignment for each in mesh.registries.values())
+    # The history outlives the registry, whose removal may be reverted.
+    if not has_registry and not any(each.kept_images for each in before.assignments.values()):
         return after
     private = {host for host, each in mesh.registries.items() if each.has_login}
     entries = dict(after.assignments)
@@ -61,11 +64,15 @@ def bind_kept_images(
 
 
 def _build_fields(mesh: Mesh, record: Record) -> dict[str, Json]:
-    deployed, backed_up = set[str](), set[str]()
-    for entry in record.assignments.values():
-        digests = {image.rpartition("@")[2] for image in entry.kept_images}
-        deployed |= digests
-        if entry.as_ in record.backups:
-            backed_up |= digests
+    digests = {
+        entry.as_: sorted({image.rpartition("@")[2] for image in entry.kept_images})
+        for entry in record.assignments.values()
+    }
+    deployed = {digest for each in digests.values() for digest in each}
+    backed_up = [
+        " ".join([identity, *digests.get(identity, ())])
+        for identity in record.backups
+        if has_backups(record, identity)
+    ]
     retention = mesh.backup.keep if mesh.backup else Retention()
     return {"deployed": sorted(deployed), "backed-up": sorted(backed_up), **asdict(retention)}

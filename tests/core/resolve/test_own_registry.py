@@ -1,8 +1,10 @@
 """A registry in the mesh: the nodes' login, and the images that it must keep."""
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs
+from gitmesh.core.model.backup import RemovedState
 from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
@@ -11,6 +13,7 @@ from tests.core.commit_sequence import MESH, declared, resolve_next
 from tests.template import bundled_module
 
 HOST, ID, MODULE = "registry.example.org", "registry@sparta", "modules/registry/module.yaml"
+REGISTRY = "assignments/sparta/registry.yaml"
 SHOP, STAGING = "assignments/athens/shop.yaml", "assignments/athens/staging.yaml"
 
 
@@ -22,7 +25,7 @@ def files(release=1):
     return {
         **{path: blob.decode() for path, blob in bundled_module("registry").items()},
         "mesh.yaml": MESH["mesh.yaml"].replace(V0_2, V0_4),
-        "assignments/sparta/registry.yaml": f"values: {{web.name: {HOST}}}\n",
+        REGISTRY: f"values: {{web.name: {HOST}}}\n",
         "modules/shop/module.yaml": "module: shop\n"
         f"containers: {{web: {{image: '{HOST}/shop:v@{digest(release)}'}}}}\n",
         SHOP: "{}\n",
@@ -65,6 +68,21 @@ def test_image_of_a_stopped_instance_stays_until_it_is_unassigned():
     both = deploy(EMPTY, files(), {STAGING: staging})
     assert kept(both) == [digest(1), digest(2)]
     assert kept(deploy(both.record, files())) == [digest(1)]
+
+
+def test_previous_images_survive_a_reverted_removal_of_the_registry():
+    released = deploy(deploy(EMPTY, files(1)).record, files(2))
+    removed = deploy(released.record, {path: text for path, text in files(2).items() if path != REGISTRY})
+    assert kept(deploy(removed.record, files(2))) == [digest(1), digest(2)]
+
+
+@pytest.mark.parametrize("state", [RemovedState.KEPT, RemovedState.PURGED])
+def test_removed_service_is_listed_until_its_backups_are_purged(state):
+    backups = dict.fromkeys(("gone_athens", "shop_athens"), ("key",))
+    record = replace(deploy(EMPTY, files()).record, backups=backups, removed_backups={"gone_athens": state})
+    job = declared(deploy(record, files()), "sparta").assignments[ID].jobs["clean"]
+    removed = ["gone_athens"] if state is RemovedState.KEPT else []
+    assert job.spec.files["/opt/mesh/backed-up"].tree["services"] == [*removed, f"shop_athens {digest(1)}"]
 
 
 def test_new_port_affects_the_nodes_that_pull():
