@@ -30,7 +30,7 @@ def download(root: RootDir, image: str, login: bytes, deadline: float, *, plain_
 
     Raises `ContainerError` if the download failed or is still running.
     """
-    name = f"gitmesh-image-{hashlib.sha256(image.encode()).hexdigest()[:12]}"
+    name = _download_name(image)
     unit, file_prefix = f"{name}.service", f"{_FOLDER}/{name}"
     if unit_state(unit) == "failed":
         _record_failure(root, unit, file_prefix)
@@ -53,6 +53,15 @@ def download(root: RootDir, image: str, login: bytes, deadline: float, *, plain_
         raise ContainerError(f"{image.partition('@')[0]} is being fetched by {unit}", Reason.AWAITS_IMAGE)
 
 
+def forget_failure(root: RootDir, image: str) -> None:
+    """Report the next download of `image` as a first attempt, because the last one was expected to fail."""
+    root.remove(f"{_FOLDER}/{_download_name(image)}.why")
+
+
+def _download_name(image: str) -> str:
+    return f"gitmesh-image-{hashlib.sha256(image.encode()).hexdigest()[:12]}"
+
+
 def _start_download(
     root: RootDir, unit: str, file_prefix: str, image: str, login: bytes, *, plain_http: bool
 ) -> None:
@@ -70,6 +79,7 @@ def _start_download(
         *("systemd-run", "--quiet", "--no-block", f"--unit={unit}"),
         *(f"--property={key}={value}" for key, value in properties.items()),
         *inherited_environment(),
+        *(["--setenv=NO_PROXY=*"] if plain_http else []),  # a proxy would see the login
         *(PODMAN, "pull", "--quiet", f"--authfile=/{file_prefix}.json"),
         *(["--tls-verify=false"] if plain_http else []),
         image,

@@ -22,7 +22,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Filler, UnfilledHoleError, Values, reveal_text
 from gitmesh.host.node.programs import ContainerError, podman, run
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.runtimes.download import download
+from gitmesh.host.runtimes.download import download, forget_failure
 
 _PULLED_IMAGES_FILE = "var/lib/gitmesh/images.json"
 IMAGE_RETENTION_SECONDS = 14 * 86_400
@@ -88,6 +88,8 @@ def fetch_image(
                 podman("tag", source, alias)
             return
     if registry.assignment and _is_starting_here(root, declaration, registry.assignment):
+        for source in sources.values():
+            forget_failure(root, source)
         raise ContainerError(f"waiting for {registry.assignment} ({failures[0]})", Reason.AWAITS_IMAGE)
     raise ContainerError("; ".join(failures), Reason.IMAGE_UNAVAILABLE)
 
