@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -260,9 +261,13 @@ def _run_skopeo(
     name: str, registries: Mapping[str, Registry], arguments: Sequence[str], timeout: int, stdin: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
     command = [SKOPEO, *arguments, f"docker://{name}"]
+    # A proxy would see the login of an unencrypted request.
+    env = os.environ | {"NO_PROXY": "*"} if "--tls-verify=false" in arguments else None
     try:
         if isinstance(registries, RemoteRegistries):
             return registries.run(command, stdin, timeout=timeout)
-        return subprocess.run(command, input=stdin, capture_output=True, timeout=timeout, check=False)
+        return subprocess.run(
+            command, input=stdin, env=env, capture_output=True, timeout=timeout, check=False
+        )
     except subprocess.TimeoutExpired:
         raise RegistryError(f"{registry_of(name)} did not respond within {timeout} seconds") from None

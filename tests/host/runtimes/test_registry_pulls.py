@@ -11,6 +11,8 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes import download, images
+from gitmesh.images import registry
+from gitmesh.trust.secret import Secret
 from tests.host.sample_declaration import DECLARATION
 
 REGISTRY = RegistrySpec(assignment="registry@athens", addresses=("10.7.0.1:5000",))
@@ -54,3 +56,12 @@ def test_only_the_encrypted_login_passes_a_proxy(pull, monkeypatch):
     reason, (private, public) = pull("failed", is_registry_starting=False)
     assert reason is Reason.IMAGE_UNAVAILABLE
     assert "--setenv=NO_PROXY=*" in set(private) - set(public)
+
+
+def test_image_check_bypasses_a_proxy_for_the_private_address(tmp_path, monkeypatch):
+    skopeo = tmp_path / "skopeo"
+    skopeo.write_text("""#!/bin/sh\nprintf '{"Tags": ["%s"]}' "$NO_PROXY"\n""")
+    skopeo.chmod(0o755)
+    monkeypatch.setattr(registry, "SKOPEO", str(skopeo))
+    own = registry.RegistryWithLogin(login=lambda: Secret(b"node:key"), addresses=REGISTRY.addresses)
+    assert registry.tags("example.org/shop", {"example.org": own}) == ["*"]
