@@ -119,6 +119,21 @@ def test_images_outlive_a_removed_service(registry):
     assert not is_stored(registry, restorable)
 
 
+def test_outdated_list_spares_later_pushes(registry):
+    push = log_in(registry, "push")
+    known = push_image(push, "v1", "known")
+    registry.exec("registry", *AGE_IMAGES.split())
+    assert clean(registry, [known]) == 0
+    os.utime(registry.folder / "data/last-list", (0, 0))
+    later = push_image(push, "v2", "later")
+    registry.exec("registry", *AGE_IMAGES.split())
+
+    assert clean(registry, [known]) == 0
+    assert is_stored(registry, later)
+    assert clean(registry) == 0
+    assert not is_stored(registry, later)
+
+
 def test_failed_clean_up_remembers_the_backed_up_images(registry):
     push = log_in(registry, "push")
     damaged, restorable = (push_image(push, each, each) for each in ("damaged", "restorable"))

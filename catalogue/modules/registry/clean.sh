@@ -27,6 +27,7 @@ save_list() {
 remember_needed_images() {
     mkdir -p "$data/deployed"
     cat /opt/mesh/deployed >> "$data/deployed/$(date +%F)"
+    cmp -s /opt/mesh/deployed "$data/last-list" || cat /opt/mesh/deployed > "$data/last-list"
 
     sed -nE 's/^ *"([^"]*)",?$/\1/p' /opt/mesh/backed-up > services
     while read -r identity digests; do
@@ -73,8 +74,14 @@ done
 # Even after a failure, but last, because a full disk has no room for the lists before the deletion.
 trap remember_needed_images EXIT
 
+# A paused node misses deployments, so a push's days count only until the list last changed.
+list_days=0
+if cmp -s /opt/mesh/deployed "$data/last-list"; then
+    list_days=$((($(date +%s) - $(date -r "$data/last-list" +%s)) / 86400))
+fi
+
 find_manifests > manifests
-find_manifests -mtime "-$keep_days" > recent
+find_manifests -mtime "-$((keep_days + list_days))" > recent
 print_digests manifests > stored
 sort -u -o stored stored
 print_digests /opt/mesh/deployed recent > found
