@@ -6,6 +6,7 @@ backups are on.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,10 +14,20 @@ from pathlib import Path
 from tests.forge.gitea_server import running_gitea
 from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
 from tests.lab.enclosure import in_network_of
+from tests.lab.machine import Machine
 from tests.lab.network import WORLD
 from tests.lab.notes_project import build, create_project, module_with_bucket
 from tests.lab.test_quick_start import SECOND, SERVER, START, run_on_laptop
 from tests.lab.workstation import Workstation
+
+
+def ignore_memory_limits(machine: Machine) -> None:
+    """Hide memory limits from runc. Every preview has one, but lab machines have no memory controller."""
+    sed = {"path": "/usr/bin/sed", "args": ["sed", 's/"memory":{[^}]*}/"memory":null/']}
+    hook = {"version": "1.0.0", "hook": sed, "when": {"always": True}, "stages": ["precreate"]}
+    machine.write("etc/containers/hooks/memory.json", json.dumps(hook))
+    settings = '[engine]\nhooks_dir = ["/etc/containers/hooks"]\n'
+    machine.write("etc/containers/containers.conf.d/hooks.conf", settings)
 
 
 def publish_images(operator: Workstation) -> None:
@@ -27,6 +38,8 @@ def publish_images(operator: Workstation) -> None:
 
 
 def create_mesh(operator: Workstation) -> None:
+    for node in (SERVER, SECOND):
+        ignore_memory_limits(operator.lab[node])
     operator.serve_dns(operator.lab[SERVER])
     run_on_laptop(operator.lab, f"{START} --isolation enforce --yes")
     operator.run("git config user.name operator && git config user.email operator@example.org")
