@@ -43,8 +43,8 @@ def compose_key_hint(file: str, keys: Sequence[str | int], value: Json) -> str |
     inside = len(keys) == 3 and keys[0] in ("containers", "jobs")
     if inside and word == "ports":
         return _ports_hint(value)
-    if keys in (("env",), ("environment",)) and file.startswith(("assignments/", "spreads/")):
-        return f"write each environment variable as a value: `values: {{env.{_first_variable(value)}: …}}`"
+    if keys == ("env",) and file.startswith(("assignments/", "spreads/")):
+        return _variables_hint(value)
     return COMPOSE.get(str(word)) if inside or keys == ("services",) else None
 
 
@@ -62,16 +62,19 @@ def _ports_hint(ports: Json) -> str:
     )
 
 
-def _first_variable(variables: Json) -> str:
-    """Return the first name in a Compose `environment`, without its value, which may be a secret."""
+def _variables_hint(variables: Json) -> str:
+    """Return the equivalent of the first Compose variable, without its value, which may be a secret."""
     first = next(iter(variables), "") if isinstance(variables, Mapping | list) else ""
     name = str(first).partition("=")[0]
-    return name if name.isidentifier() else "NAME"
+    shown = name if name.isidentifier() else "NAME"
+    return f"write each environment variable as a value: `values: {{env.{shown}: …}}`"
 
 
 def compose_value_hint(keys: Sequence[str | int], value: Json) -> str | None:
     """Return a hint if the invalid `value` is a known Compose habit, otherwise None."""
     match (*keys,):
+        case ("environment",) if isinstance(value, Mapping | list):
+            return _variables_hint(value)
         case ("requires", _) if isinstance(value, str):
             return "specify the kind of provider, such as `{module: postgres-database}` or `{host: volume}`"
         case ("containers" | "jobs", _, "env") if isinstance(value, list):

@@ -394,7 +394,7 @@ EXACTLY = "a requirement needs exactly one of `module`, `host`, `mesh` and `oper
                 "or `machines`"
             ],
         ),
-        ("{mesh: names}", ["`requires.a.mesh`: expected `identity` or `facts`"]),
+        ("{mesh: names}", ["`requires.a.mesh`: expected `identity`, `facts` or `registry`"]),
         ("{host: volume, module: x}", [f"`requires.a`: {EXACTLY}"]),
     ],
 )
