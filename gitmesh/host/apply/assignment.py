@@ -36,7 +36,7 @@ from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLIED, APPLYING, FAILED, AppliedAssignment, ManagedDirectory, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
 from gitmesh.host.runtimes.slots import declared_name, files_of_slot, in_slots, other_slot, slots_of
-from gitmesh.host.runtimes.units import is_volume_unit
+from gitmesh.host.runtimes.units import is_resource_unit
 
 
 class AssignmentUpdate:
@@ -86,9 +86,9 @@ class AssignmentUpdate:
         self.to_start = container_order(filled)
         self._directories = directories_of(self._root, self._runtime, self._whole, self._now)
         self._items: dict[str, RuntimeFile] = container_files(filled) | dict(self._runtime.items(filled))
-        if filled.only is not None:  # a volume is deleted with its unit
+        if filled.only is not None:  # volumes and networks are deleted with their units, and only then
             whole = self._runtime.items(self._whole)
-            self._items |= {path: item for path, item in whole.items() if is_volume_unit(path)}
+            self._items |= {path: item for path, item in whole.items() if is_resource_unit(path)}
         self._observed: dict[str, str] = {}
         self._was_observed = self._try(
             "its containers", lambda: self._observed.update(self._runtime.observe(self.id))

@@ -212,6 +212,13 @@ def is_volume_unit(path: str) -> bool:
     return path.endswith(".volume-volume.service")
 
 
+def is_resource_unit(path: str) -> bool:
+    """Return whether `path` defines a volume or an assignment's own network."""
+    name = path.rpartition("/")[2]
+    # A container's name may also end in -network, but its unit name has one more part.
+    return is_volume_unit(path) or (name.endswith("-network.service") and name.count(".") == 2)
+
+
 def volume_name(owner: MeshOwner, assignment: str, location: str) -> str:
     """Return podman's name for the volume at `volume:<as>-<requirement>`."""
     return owner.unit(assignment, location.partition("-")[2], "volume")
