@@ -27,7 +27,15 @@ from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_unavailable
-from gitmesh.images.update import ImageLine, ImageUpdate, image_lines, set_image
+from gitmesh.images.update import (
+    ImageLine,
+    ImageUpdate,
+    complete_image,
+    image_lines,
+    pin_image,
+    set_image,
+    verify_image,
+)
 from gitmesh.repo.load.override import OVERRIDE, merge_patch
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
@@ -92,9 +100,15 @@ def select_for_tag(
         if not containers or each.keys[1] in containers
         if not name or each.repository == repository(f"{name}:{tag}")
     ]
+    if not (name or containers):
+        module = service.source_module if service else module_of(target)
+        lines = [each for each in lines if each.repository.endswith(f"/{module}")] or lines
     table = "".join(f"\n  {each.keys[1]}: {each.repository}:{each.tag}" for each in known)
     if not lines or {*containers} - {each.keys[1] for each in lines}:
-        raise UsageError(f"`{target}` defines no such image or container; available:{table or ' none'}")
+        problem = f"`{target}` defines no such image or container; available:{table or ' none'}"
+        if name and known and known[0].file.startswith("modules/"):
+            problem += f"\nto use another repository, edit {known[0].file} and run `gitmesh image pin MODULE`"
+        raise UsageError(problem)
     # Different tags of one repository may be variants, such as 1.0-web and 1.0-worker.
     if not containers and len({(each.repository, each.tag) for each in lines}) > 1:
         how = "pass --container" if name else "pass REPOSITORY:TAG or --container"
@@ -132,6 +146,26 @@ def select_images(checkout: Checkout, names: Sequence[str], *, writes: bool) -> 
         elif is_included and each.images and each.module in checkout.mesh.modules:
             lines += [line for line in assignment_images(checkout, each) if not line.is_inherited]
     return lines
+
+
+def select_for_pin(checkout: Checkout, names: Sequence[str]) -> tuple[list[ImageLine], Lookup]:
+    """Return the images to pin, and their lookup. Raises CommandError.
+
+    Instances keep their own digests, but follow their module to a new repository, which must have them.
+    """
+    lines = select_images(checkout, names, writes=True)
+    if not names:
+        return lines, complete_image
+    kept = []
+    for each in checkout.mesh.assignments.values():
+        if each.instance_of in names and each.module in checkout.mesh.modules and not each.disposable:
+            overrides = [line for line in assignment_images(checkout, each) if not line.is_inherited]
+            kept += [line for line in overrides if line.digest and line not in lines]
+
+    def lookup(line: ImageLine, mesh: Mesh) -> ImageUpdate:
+        return verify_image(line, mesh) if line in kept else pin_image(line, mesh)
+
+    return [*lines, *kept], lookup
 
 
 def running_images(checkout: Checkout) -> Iterator[ImageLine]:

@@ -194,6 +194,16 @@ def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     return _update_to_tag(line, line.tag, mesh)
 
 
+def verify_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
+    """Return an update that keeps the pinned digest. Raises `RegistryError` if the registry lacks it."""
+    try:
+        registry.inspect(line.image, mesh.registries)
+    except RegistryError as error:
+        error.command = error.command or f"gitmesh image set {line.owner} {line.repository}:TAG"
+        raise
+    return complete_image(line, mesh)
+
+
 def pin_newest_supported(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     """Return an update to the newest supported tag of the same major version. Raises `RegistryError`."""
     known = registry.tags(line.repository, mesh.registries, timeout=_OPTIONAL_LISTING_SECONDS)

@@ -18,6 +18,7 @@ from gitmesh.app.image_updates import (
     image_reach,
     look_up_images,
     open_for_images,
+    select_for_pin,
     select_for_tag,
     select_images,
     updated_definitions,
@@ -39,7 +40,7 @@ from gitmesh.cli.pr_option import pr_option
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, pin_image, update_image
+from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, update_image
 from gitmesh.report import json as as_json
 from gitmesh.report import plan
 from gitmesh.report.edit_result import edit_result_json
@@ -64,7 +65,10 @@ def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     Without NAME, pins only the images that have no digest. With NAME, pins all images of that module
     again, which is required after you edit a tag.
     """
-    _run_lookups(repo, modules, pin_image if modules else complete_image, form, writes=True)
+    with report_errors_as(form):
+        before = open_for_images(repo)
+        lines, lookup = select_for_pin(before, modules)
+    _report_lookups(before, lines, lookup, form, modules=modules, writes=True)
 
 
 @image.command(epilog="Example: gitmesh image outdated --format json")
@@ -127,8 +131,9 @@ def set_tag(
     A module's name edits the module, and so every assignment and instance without its own image. NAME@NODE,
     an instance's name or --from edits one assignment: `gitmesh image set shop --from shop-staging`.
 
-    Changes every container and job that uses the image. If the module uses several images, write TAG as
-    REPOSITORY:TAG or pass --container. Append @sha256:DIGEST to fail unless the tag has that digest.
+    Changes every container and job that uses the image. If the module uses several images, TAG applies to
+    the one with the module's name. For another, write REPOSITORY:TAG or pass --container. Append
+    @sha256:DIGEST to fail unless the tag has that digest.
     """
     with report_errors_as(form):
         if [tag is not None, source is not None, unset].count(True) != 1:

@@ -262,11 +262,20 @@ def write_web_and_worker(mesh):
 def test_set_changes_only_the_selected_images(mesh, registry):
     file, digest = write_web_and_worker(mesh), registry.push("example/notes:1.1")
     before = file_contents(mesh)
-    for tag, code in (("1.1", 2), ("other:1.1", 2), ("a b", 2), (f"example/notes:1.1@sha256:{'1' * 64}", 1)):
+    for tag, code in (("8", 1), ("other:1.1", 2), ("a b", 2), (f"example/notes:1.1@sha256:{'1' * 64}", 1)):
         run("image", "set", "notes", tag, code=code)
     assert file_contents(mesh) == before
     run("image", "set", "notes", f"1.1@{digest}", "--container", "worker")
     assert file.read_text().count(digest) == 1
+    run("image", "set", "notes", "1.1", code=2)
+
+
+def test_a_bare_tag_selects_the_image_with_the_modules_name(mesh, registry):
+    file, digest = write_web_and_worker(mesh), registry.push("example/notes:1.1")
+    run("image", "set", "notes", "1.1")
+    assert file.read_text().count(digest) == 2
+    file.write_text(file.read_text().replace("example/notes", "example/other"))
+    run("image", "set", "notes", "1.1", code=2)
 
 
 def test_setting_the_image_as_a_value_suggests_image_set(mesh, registry):

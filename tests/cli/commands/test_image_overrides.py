@@ -78,6 +78,24 @@ def test_set_edits_a_module_or_one_assignment(world):
     assert (world.mesh / STAGING).read_text() == "module: shop\n"
 
 
+def test_pin_reports_an_instances_image_that_a_new_repository_lacks(world, registry):
+    image(world, "set staging 1.1")
+    registry.push("example/shop:1.1", User="moved")
+    pinned = (world.mesh / STAGING).read_text()
+    image(world, "pin shop")
+    assert (world.mesh / STAGING).read_text() == pinned
+
+    registry.push("other/shop:1.0")
+    refused = gitmesh("image", "set", "staging", "other/shop:1.0", "--repo", world.mesh)
+    assert MODULE in refused.output
+    replace_text(world.mesh / MODULE, "example/shop", "other/shop")
+    found = image(world, "pin shop", 1)["images"]
+    assert {each["assignment"] for each in found if "error" in each} == {"staging@athens"}
+    digest = registry.push("other/shop:1.1", User="rebuilt")
+    image(world, "pin shop staging")
+    assert digest in (world.mesh / STAGING).read_text()
+
+
 @pytest.mark.system
 def test_pin_update_and_the_weekly_check_start_from_the_override(world):
     world.edit(STAGING, ["images", "web"], "1.1")
