@@ -88,6 +88,8 @@ def request_restore(
     if clone.branch() != "main":
         raise CommandError("a restore must start from main", "git switch main")
     status = collect_status(folder, credentials)
+    if not clone.unpushed():
+        clone.fast_forward()  # the service may have been merged since the last pull
     id_ = find_restore_subject(open_mesh(folder), status, name).assignment
     clone.fast_forward(title := f"Restore {id_} to ")
     main = open_mesh(folder, "HEAD")

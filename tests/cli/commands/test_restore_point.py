@@ -83,6 +83,14 @@ def test_point_passed_as_a_file_suggests_at(world: World, point: str) -> None:
     assert f"gitmesh restore notes --at {point}" in gitmesh(world, "restore", "notes", point).output
 
 
+def test_a_service_that_was_merged_since_the_last_pull_is_found(world: World) -> None:
+    world.write("modules/wiki/module.yaml", MODULE.replace("notes", "wiki"))
+    world.write("assignments/athens/wiki.yaml", "")
+    deploy(world)
+    git(world.mesh, "reset", "-q", "--hard", "HEAD^")
+    assert "wiki@athens" in gitmesh(world, "restore", "wiki").output
+
+
 @pytest.mark.real
 @pytest.mark.in_process_git
 def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: World, tmp_path: Path) -> None:
