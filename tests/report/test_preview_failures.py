@@ -2,7 +2,9 @@
 
 import pytest
 
-from gitmesh.app.nodes.sync_rounds import Goal, _relevant_causes
+from gitmesh.app.nodes.await_deployment import Outcome
+from gitmesh.app.nodes.sync_rounds import Goal, Round, _relevant_causes
+from gitmesh.cli.output import sync
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.report.notices import problems_in
 from gitmesh.report.overview import Overview
@@ -31,3 +33,12 @@ def test_whole_sync_awaits_a_preview_but_survives_its_failure():
     assert _relevant_causes(status_with(Condition(PREVIEW, Reason.STARTING, "")), Goal())
     assert not _relevant_causes(status_with(ENDED), Goal())
     assert _relevant_causes(status_with(ENDED), Goal(["shop-pr-1"]))
+
+
+def test_the_verdict_of_a_successful_sync_names_a_broken_preview(monkeypatch, tmp_path):
+    last = Round(status_with(ENDED), [], set(), {})
+    monkeypatch.setattr(sync, "sync_mesh", lambda *_: (Outcome.HEALTHY, last))
+    monkeypatch.setattr(sync, "unreachable_sites", lambda *_: {})
+    output = sync.sync_with_progress(tmp_path, (), 1)
+    assert output.exit_code == 0
+    assert PREVIEW in output.text.splitlines()[-1]

@@ -14,6 +14,7 @@ from gitmesh.app.nodes.await_deployment import Outcome, WaitResult
 from gitmesh.app.sync import sync_mesh, unreachable_sites
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.report.causes import preview_of
 from gitmesh.report.overview import as_json
 from gitmesh.report.safe import safe
 from gitmesh.report.serving import serving_versions
@@ -63,7 +64,13 @@ def sync_with_progress(repo: Path | None, names: Sequence[str], minutes: int, pa
     result = WaitResult(outcome, last, names)
     overview = result.overview
     sites = unreachable_sites(repo, overview.status) if outcome is Outcome.HEALTHY else {}
-    verdict = _describe_unreachable(sites) if sites else describe_verdict(outcome, last.conditions, names)
+    previews = {id_ for each in overview.causes if (id_ := preview_of(each, overview.status))}
+    if sites:
+        verdict = _describe_unreachable(sites)
+    elif previews and outcome is Outcome.HEALTHY:
+        verdict = safe(f"main is deployed, but not every preview is healthy: {', '.join(sorted(previews))}")
+    else:
+        verdict = describe_verdict(outcome, last.conditions, names)
     document = {
         "v": 1,
         "result": outcome,
