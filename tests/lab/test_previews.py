@@ -11,10 +11,12 @@ import shlex
 import time
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
+from tests.apps.wait import wait_until
 from tests.lab.notes_project import build
 from tests.lab.notes_site import notes_site
 from tests.lab.test_quick_start import SECOND, SERVER
@@ -200,6 +202,9 @@ def test_twenty_closed_previews_leave_nothing(
             assert visit(operator, f"{STAGING}-pr-{number}")["version"] == 1
     change_previews(operator, close=range(12, 21))
 
+    # The vault deletes keys after `sync` has ended, once a later deployment records the purge of their data.
+    with suppress(AssertionError):  # the comparison below shows what remains
+        wait_until(lambda: list_resources(operator) == without_previews)
     assert list_resources(operator) == without_previews
     assert running_containers(operator) == lasting
 
