@@ -1,4 +1,4 @@
-"""Describe the connections that a node blocked, each with the command that allows it. Pure."""
+"""Describe the connections that a node blocked, each with the command to run next. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from ipaddress import ip_address
 
 from gitmesh.core.model.ids import NAME, node_of
 from gitmesh.core.model.isolation import MAX_BLOCKED, MAX_PORT, BlockedConnection, Destination, format_target
+from gitmesh.core.model.mesh import PRODUCTION
 from gitmesh.core.model.record import Record
+from gitmesh.core.model.refusal import Code
 from gitmesh.trust.documents import Report
 
 
@@ -16,10 +18,9 @@ def blocked_remarks(report: Report, assignments: Collection[str], record: Record
     """Yield a remark for each undeclared connection of the node's `assignments`."""
     for each in (report.blocked or ())[:MAX_BLOCKED]:
         if each.assignment in assignments and _is_well_formed(each):
-            target, advice, setting = _explain(each, record)
+            target, advice = _explain(each, record)
             verb = "blocked" if each.enforced else "would block"
-            command = f"gitmesh set {each.assignment} {setting}"
-            yield f"{each.assignment}: isolation {verb} a connection to {target}; {advice}: {command}"
+            yield f"{each.assignment}: isolation {verb} a connection to {target}; {advice}"
 
 
 def _is_well_formed(blocked: BlockedConnection) -> bool:
@@ -35,21 +36,38 @@ def _is_well_formed(blocked: BlockedConnection) -> bool:
     return "%" not in blocked.address and blocked.protocol in ("tcp", "udp") and 0 < blocked.port <= MAX_PORT
 
 
-def _explain(blocked: BlockedConnection, record: Record) -> tuple[str, str, str]:
-    """Return the connection's target, the advice for the operator, and the setting that allows it."""
+def _explain(blocked: BlockedConnection, record: Record) -> tuple[str, str]:
+    """Return the connection's target and the advice for the operator."""
     port, advice = f"port {blocked.port}/{blocked.protocol}", "if it is intended"
+    command = f"gitmesh set {blocked.assignment}"
     if blocked.container_of is not None:
         target = f"a container of {blocked.container_of} ({port})"
-        return target, f"{advice}, use a published port and run", f"connects+={blocked.container_of}"
+        advice = f"{advice}, use a published port and run: {command} connects+={blocked.container_of}"
+        return target, _explain_crossing(blocked.assignment, blocked.container_of, record) or advice
     if blocked.node is None:
         if ip_address(blocked.address).is_link_local:
             advice = f"this address may reveal the server's cloud credentials; {advice}"
-        return f"{blocked.address} ({port})", advice, f"outbound+={blocked.address}"
+        return f"{blocked.address} ({port})", f"{advice}: {command} outbound+={blocked.address}"
     # The address shows if another device is mistaken for the node.
     place = f"{blocked.address}, {port}"
     for id_, entry in record.assignments.items():
         for name, number in entry.ports.items():
             if number == blocked.port and node_of(id_) == blocked.node:
-                return f"{id_} ({place})", advice, f"connects+={id_}:{name}"
+                advice = f"{advice}: {command} connects+={id_}:{name}"
+                return f"{id_} ({place})", _explain_crossing(blocked.assignment, id_, record) or advice
     own_port = format_target(Destination(blocked.node, blocked.port, blocked.protocol))
-    return f"the node {blocked.node} ({place})", advice, f"connects+={own_port}"
+    return f"the node {blocked.node} ({place})", f"{advice}: {command} connects+={own_port}"
+
+
+def _explain_crossing(source_id: str, target_id: str, record: Record) -> str | None:
+    """Return the advice for a target in another environment, where `check` may refuse `connects` (B24)."""
+    source, target = record.assignments.get(source_id), record.assignments.get(target_id)
+    if source is None or target is None or source.environment == target.environment:
+        return None
+    # The record does not store `shared`, but a binding across environments implies it.
+    if target_id in source.providers.values():
+        return None
+    return (
+        f"it is in `{target.environment or PRODUCTION}`, and `connects` accepts only services that are in "
+        f"`{source.environment or PRODUCTION}` or shared: gitmesh explain {Code.ENVIRONMENT_CROSSED}"
+    )

@@ -42,6 +42,17 @@ def test_malformed_fields_never_reach_a_command(field: str) -> None:
     assert not notes(replace(BLOCKED, **{field: "::1%;true"}))
 
 
+@pytest.mark.parametrize("fields", [{"node": "sparta"}, {"container_of": "store@sparta"}])
+@pytest.mark.parametrize("is_bound", [False, True])
+def test_connects_crosses_environments_only_to_a_provider(fields: dict[str, Any], is_bound: bool) -> None:
+    providers = {"database": "store@sparta"} if is_bound else {}
+    staging = AssignmentRecord(as_="app", environment="staging", providers=providers)
+    record = Record(assignments={**RECORD.assignments, APP: staging})
+    (note,) = read(replace(REPORT, blocked=(replace(BLOCKED, **fields),)), record=record).remarks[APP]
+    assert ("connects+=" in note) == is_bound
+    assert note.endswith("environment-crossed") != is_bound
+
+
 def test_notes_are_bounded() -> None:
     assert len(notes(*(replace(BLOCKED, port=port) for port in range(1, 500)))) == MAX_BLOCKED
 
