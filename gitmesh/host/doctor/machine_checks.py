@@ -41,6 +41,7 @@ QUADLET_GENERATORS = tuple(
 )
 """Possible paths of the Quadlet generator, which podman includes since 4.4."""
 CGROUP = Path("/sys/fs/cgroup")
+PI_CMDLINE = Path("/boot/firmware/cmdline.txt")
 _CGROUP_CONTROLLERS = ("cpu", "memory", "pids")
 SELINUX = Path("/sys/fs/selinux/enforce")
 _MIN_PODMAN_VERSION = (4, 3)
@@ -315,12 +316,19 @@ def check_limits(_: DoctorContext) -> Iterator[Finding]:
         else [each for each in _CGROUP_CONTROLLERS if (CGROUP / each).exists()]
     )
     lacking = [each for each in _CGROUP_CONTROLLERS if each not in available]
-    if lacking:
+    if "memory" in lacking:
+        yield warning_finding(
+            "limits",
+            f"the kernel has no cgroup controller for {', '.join(lacking)}, so previews and other containers "
+            "with such a limit may not start; add cgroup_enable=memory to the kernel command line and reboot",
+            f"sudo sed -i '1s/$/ cgroup_enable=memory/' {PI_CMDLINE}" if PI_CMDLINE.exists() else "",
+        )
+    elif lacking:
         yield warning_finding(
             "limits",
             f"the kernel has no cgroup controller for {', '.join(lacking)}, so these limits are ignored or "
             "prevent containers from starting",
-            "cat /proc/cmdline  # some boards need cgroup_enable=memory",
+            "cat /proc/cmdline",
         )
     else:
         yield ok("limits", "the kernel enforces cpu, memory and task limits")

@@ -29,8 +29,11 @@ _RESTARTED = "5eb03494b6584870a536b337290809b3"
 _FINISHED = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
-_NO_CONTROLLER = re.compile(r"/(?:memory|cpu)\.[a-z.]+: no such file|cgroup controller `?(?:memory|cpu)")
+_NO_CONTROLLER = re.compile(
+    r"[/`](?:memory|cpu)\.[a-z.]+(?:` for writing)?: [Nn]o such file|controller `?(?:memory|cpu)"
+)
 """The errors of runc and crun for a missing cgroup controller."""
+_NO_CONTROLLER_ADVICE = "the kernel cannot enforce a memory or CPU limit; run `gitmesh doctor` on the node"
 _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 
 
@@ -60,7 +63,11 @@ def restart_times(unit: str) -> tuple[int, ...]:
 
 def last_lines(unit: str) -> tuple[str, ...]:
     """Return the last output lines of a job's last finished run. Raises `ContainerError`."""
-    return _last_messages(each for each in _last_finished_run(_read_journal(unit)) if each.get("_PID") != "1")
+    last = _last_finished_run(_read_journal(unit))
+    lines = _last_messages(each for each in last if each.get("_PID") != "1")
+    if any(each.startswith(ERROR) and _NO_CONTROLLER.search(each) for each in lines):
+        return (*lines, _NO_CONTROLLER_ADVICE)[-MAX_OUTPUT_LINES:]
+    return lines
 
 
 def current_lines(unit: str) -> tuple[str, ...]:
@@ -109,11 +116,7 @@ def health_from_journal(entries: Sequence[JournalEntry], unit: str) -> Health:
             HealthState.UNHEALTHY, f"the node lacks the address {lacking[1]}", Reason.ADDRESS_MISSING
         )
     if errors and _NO_CONTROLLER.search(errors[-1]):
-        why = (
-            "the kernel cannot enforce the container's `limits`; remove them or run `gitmesh doctor`: "
-            f"{errors[-1]}"
-        )
-        return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
+        return Health(HealthState.UNHEALTHY, f"{_NO_CONTROLLER_ADVICE}: {errors[-1]}", Reason.START_FAILED)
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _classify_start_error(errors[-1]))
     if any(_systemd_message_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):

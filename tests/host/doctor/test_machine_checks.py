@@ -178,6 +178,9 @@ def test_missing_cgroup_controller_is_reported(
     monkeypatch.setattr(machine_checks, "CGROUP", tmp_path)
     (tmp_path / "cgroup.controllers").write_text("cpuset cpu io pids\n")
     assert "no cgroup controller for memory" in machine.found("limits")["limits"][1]
+    monkeypatch.setattr(machine_checks, "PI_CMDLINE", tmp_path / "cmdline.txt")
+    machine_checks.PI_CMDLINE.touch()
+    assert str(machine_checks.PI_CMDLINE) in machine.found("limits")["limits"][2]
     (tmp_path / "cgroup.controllers").write_text("cpuset cpu io memory pids\n")
     assert machine.found("limits") == {}
 

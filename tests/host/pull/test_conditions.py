@@ -23,7 +23,7 @@ from gitmesh.host.node.settings import SETTINGS_FILE
 from gitmesh.host.providers.login_checks import authenticate
 from gitmesh.host.pull import to_format1
 from gitmesh.host.pull.conditions import PullFinding, merge_errors
-from gitmesh.host.runtimes.last_run import health_from_journal
+from gitmesh.host.runtimes.last_run import health_from_journal, last_lines
 from gitmesh.trust.documents import ApplyFailure
 from gitmesh.trust.secret import Secret
 from tests.cli.mesh_setup import MeshSetup
@@ -152,11 +152,15 @@ def test_exit_reason_comes_from_the_last_finished_run() -> None:
     [
         "runc: open /sys/fs/cgroup/a.service/libpod-payload-1/memory.swap.max: no such file or directory",
         "crun: the requested cgroup controller `cpu` is not available",
+        "crun: open `memory.max` for writing: No such file or directory",
+        "crun: controller `memory` is not available under /sys/fs/cgroup/a.service/cgroup.controllers",
     ],
 )
-def test_unenforceable_limit_is_reported(said: str) -> None:
+def test_unenforceable_limit_is_reported(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     refused = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": f"Error: {said}"}, exits(126)]
     assert health_from_journal(refused, "a.service").why.startswith("the kernel cannot enforce")
+    monkeypatch.setattr("gitmesh.host.runtimes.last_run._read_journal", lambda _: refused)
+    assert "gitmesh doctor" in last_lines("a.job.service")[-1]
 
 
 @pytest.mark.parametrize(
