@@ -40,7 +40,9 @@ def run(booted, line):
 
 
 def started_versions(machine):
-    return machine.shell("podman exec example.shop.shop cat /data/versions")
+    # `podman exec` fails while the backup that follows a restore pauses the container.
+    pid = machine.shell("podman inspect --format '{{.State.Pid}}' example.shop.shop").strip()
+    return machine.shell(f"cat /proc/{pid}/root/data/versions")
 
 
 @pytest.fixture(scope="module")
