@@ -153,7 +153,9 @@ def test_request_stranded_at_a_reserved_port_is_sent_again(site: Site) -> None:
     require(shutil.which("ss") and os.geteuid() == 0, "resetting connections needs root and ss (iproute2)")
     with site.listen() as listener:
         status = site.send("GET")
-        assert select.select([listener], [], [], 10)[0]
+        pending = select.poll()
+        pending.register(listener, select.POLLIN)
+        assert pending.poll(10_000)
         reset_stranded_connections([(ADDRESS, site.port)])
         with site.listen() as service, service.accept()[0] as second:
             respond(second)
