@@ -38,6 +38,7 @@ def replace_caddy(monkeypatch: pytest.MonkeyPatch, program: str | None) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize("missing", [(), (CADDY,), (POSTGRES,), (CADDY, POSTGRES)], ids="+".join)
+@pytest.mark.system
 def test_demo_ends_healthy_with_the_installed_servers(
     folder: Path, monkeypatch: pytest.MonkeyPatch, missing: tuple[str, ...]
 ) -> None:
