@@ -200,6 +200,12 @@ def _cores_as_before() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def _garbage_collection() -> None:
+    """Enable the collector, which an in-process `main` disables. Only it closes pygit2's pack files."""
+    gc.enable()
+
+
 @pytest.fixture(scope="session")
 def example_mesh(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the example mesh, outside this repository."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import json
 import os
 import shutil
@@ -41,11 +40,8 @@ class CommandResult:
 
 def gitmesh(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> CommandResult:
     """Run the console entry point in this process, so that an unhandled error fails the test."""
-    try:
-        with pytest.raises(SystemExit) as ended:
-            main([str(each) for each in arguments])
-    finally:
-        gc.enable()
+    with pytest.raises(SystemExit) as ended:
+        main([str(each) for each in arguments])
     captured = capsys.readouterr()
     assert isinstance(ended.value.code, int)
     return CommandResult(ended.value.code, captured.out, captured.err)
