@@ -16,6 +16,8 @@ import zlib
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
+from io import FileIO
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +28,7 @@ from gitmesh.trust.secret import Secret
 CANARY = "GMCANARY"
 _RAW = CANARY.encode()
 _LARGEST = 256 << 20
+_LARGEST_CACHED = 64 << 10
 
 
 def _base64(shift: int) -> bytes:
@@ -145,37 +148,48 @@ def planted_reason(path: str) -> str | None:
 
 
 def search(folder: Path) -> list[Leak]:
-    """Return the leaks in all files and git objects under `folder`."""
+    """Return the leaks in all files and git objects under `folder`.
+
+    A run leaves thousands of copies of a few meshes, so results are cached by content, and paths are strings.
+    """
     found: list[Leak] = []
     for where, names, files in os.walk(folder):
         names.sort()
         for name in sorted(files):
-            found += _in_file(folder, Path(where, name))
+            found += _in_file(folder, f"{where}/{name}")
         if "objects" in names and "HEAD" in files:
             found += _in_objects(folder, Path(where))
     return found
 
 
-def _in_file(folder: Path, path: Path) -> list[Leak]:
+_cached_encodings = lru_cache(maxsize=8192)(encodings)
+
+
+def _stored_encodings(blob: bytes) -> list[str]:
+    return _cached_encodings(blob) if len(blob) <= _LARGEST_CACHED else encodings(blob)
+
+
+def _in_file(folder: Path, path: str) -> list[Leak]:
     try:
-        about = path.lstat()
+        about = os.lstat(path)
         if not stat.S_ISREG(about.st_mode) or about.st_size > _LARGEST:
             return []
-        blob = path.read_bytes()
+        with FileIO(path) as file:
+            blob = file.readall()
     except OSError:
         return []
-    seen = encodings(blob)
-    shown = str(path.relative_to(folder))
-    if not seen or allowed_reason(str(path), about.st_mode, blob) or planted_reason(shown):
+    seen = _stored_encodings(blob)
+    if not seen or allowed_reason(path, about.st_mode, blob):
         return []
-    return [Leak(shown, tuple(seen))]
+    shown = os.path.relpath(path, folder)
+    return [] if planted_reason(shown) else [Leak(shown, tuple(seen))]
 
 
 def _in_objects(folder: Path, repo: Path) -> list[Leak]:
     shown = str(repo.relative_to(folder))
     if planted_reason(shown):
         return []
-    seen = sorted({each for blob in _inflated(repo) for each in encodings(blob)})
+    seen = sorted({each for blob in _inflated(repo) for each in _stored_encodings(blob)})
     return [Leak(f"the objects of {shown}", tuple(seen))] if seen else []
 
 
@@ -183,7 +197,8 @@ def _inflated(repo: Path) -> Iterator[bytes]:
     """Yield the decompressed content of loose and packed objects."""
     for path in repo.glob("objects/[0-9a-f][0-9a-f]/*"):
         try:
-            yield zlib.decompress(path.read_bytes())
+            with FileIO(path) as file:
+                yield zlib.decompress(file.readall())
         except (OSError, zlib.error):
             continue
     if any(repo.glob("objects/pack/*.pack")):

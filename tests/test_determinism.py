@@ -39,7 +39,9 @@ ENVIRONMENTS: dict[str, dict[str, str]] = {
 }
 
 
-@pytest.fixture(scope="module", params=["template", "example", "refused"])
+@pytest.fixture(
+    scope="module", params=[pytest.param("template", marks=pytest.mark.system), "example", "refused"]
+)
 def mesh(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A repository with one commit of a mesh. The `refused` variant has several errors."""
     folder = tmp_path_factory.mktemp("mesh") / "mesh"

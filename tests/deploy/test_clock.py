@@ -20,7 +20,7 @@ from gitmesh.trust.documents import Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.world import DAY, NOW, World
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 YEAR = 400 * DAY
 

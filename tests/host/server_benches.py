@@ -245,7 +245,7 @@ class EdgeBench(ServerBench[Server]):
     def connected(self, name: str, address: str = ADDRESS) -> ssl.SSLSocket:
         """Open a TLS connection to Caddy for the site `name`."""
         port = int((self.server.folder / "https").read_text())
-        trusting = ssl.create_default_context()
+        trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
         return trusting.wrap_socket(socket.create_connection((address, port), 10), server_hostname=name)
 

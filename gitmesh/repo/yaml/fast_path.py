@@ -64,6 +64,7 @@ _PASTED = rf"(?m)(?:^|[\[{{,:?-])[ \t]*[{_MARKS}]|[{_SPACES}]|[ \t][{_MARKS}][^ 
 """Typographic characters in positions of YAML syntax. Most in prose do not need the slow reader."""
 
 
+@lru_cache(maxsize=256)  # an edit loads the same definitions several times
 def is_safe_for_fast_reader(text: str) -> bool:
     """Return whether both readers treat `text` identically and ryaml reads it in linear time."""
     return (

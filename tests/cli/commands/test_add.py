@@ -29,7 +29,7 @@ from tests.cli.mesh_setup import gitmesh
 from tests.deploy.operators import appoint_approvers
 from tests.world import World, git
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 NOTES = """\
 module: notes

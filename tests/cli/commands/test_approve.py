@@ -17,7 +17,7 @@ from tests.cli.mesh_setup import NODES, MeshSetup, gitmesh
 from tests.cli.small_mesh import git
 from tests.real import require
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 ROOT_KEY = "etc/gitmesh/root.key"
 

@@ -90,6 +90,7 @@ def notes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         yield world
 
 
+@pytest.mark.system
 def test_enable_names_a_node_that_is_off_and_resumes(notes: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def wake(waker: Waker, node: str, _: str, tag: object, every: float) -> None:
         if node in switched_off:
@@ -258,6 +259,7 @@ def test_stopped_service_gets_one_last_point_and_misses_none(notes: World) -> No
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_application_follows_its_most_specific_schedule(notes: World) -> None:
     notes.edit("mesh.yaml", ["timezone"], "Asia/Kolkata")
     notes.edit("mesh.yaml", ["backup", "schedules"], {APP: "hourly", "notes": "weekly"})
@@ -286,6 +288,7 @@ def test_many_expired_points_go_before_the_next_verification(
     assert set(second.points) & set(third.points) == set(first.points)
 
 
+@pytest.mark.system
 def test_run_waits_for_a_release_job(notes: World, monkeypatch: pytest.MonkeyPatch) -> None:
     notes.pull("athens")
     running = iter([True, True])

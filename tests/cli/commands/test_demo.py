@@ -37,8 +37,16 @@ def replace_caddy(monkeypatch: pytest.MonkeyPatch, program: str | None) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("missing", [(), (CADDY,), (POSTGRES,), (CADDY, POSTGRES)], ids="+".join)
-@pytest.mark.system
+@pytest.mark.parametrize(
+    "missing",
+    [
+        pytest.param((), marks=pytest.mark.system),
+        pytest.param((CADDY,), marks=pytest.mark.system),
+        (POSTGRES,),
+        (CADDY, POSTGRES),
+    ],
+    ids="+".join,
+)
 def test_demo_ends_healthy_with_the_installed_servers(
     folder: Path, monkeypatch: pytest.MonkeyPatch, missing: tuple[str, ...]
 ) -> None:
@@ -70,7 +78,14 @@ def test_broken_server_fails_with_its_log(folder: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize(
+    "number",
+    [
+        signal.SIGINT,
+        pytest.param(signal.SIGTERM, marks=pytest.mark.system),
+        pytest.param(signal.SIGHUP, marks=pytest.mark.system),
+    ],
+)
 def test_signal_stops_every_server(folder: Path, number: signal.Signals) -> None:
     command = [sys.executable, "-m", "gitmesh", "demo", "--keep", str(folder)]
     with subprocess.Popen(

@@ -16,7 +16,7 @@ from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from tests.cli.mesh_setup import file_contents, file_modes, gitmesh
 from tests.world import DATABASE, World
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 KEYS = "etc/gitmesh/keys"
 

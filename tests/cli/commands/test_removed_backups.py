@@ -55,7 +55,14 @@ def removed(notes: World) -> World:  # noqa: F811 - a fixture
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(("is_purged", "node"), [(False, "athens"), (False, "sparta"), (True, "athens")])
+@pytest.mark.parametrize(
+    ("is_purged", "node"),
+    [
+        pytest.param(False, "athens", marks=pytest.mark.system),
+        pytest.param(False, "sparta", marks=pytest.mark.system),
+        (True, "athens"),
+    ],
+)
 def test_removed_application_is_listed_extracted_and_restored(
     removed: World, tmp_path: Path, is_purged: bool, node: str
 ) -> None:
@@ -173,6 +180,7 @@ def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_restore_names_the_purge_request_that_blocks_it(removed: World) -> None:
     (orphan,) = open_mesh(removed.mesh).record.orphans
     change(removed, "purge", orphan)
@@ -183,6 +191,7 @@ def test_restore_names_the_purge_request_that_blocks_it(removed: World) -> None:
 
 
 @pytest.mark.real
+@pytest.mark.system
 def test_damage_after_the_removal_is_reported(removed: World, tmp_path: Path) -> None:
     def reasons_next_week() -> list[str]:
         conditions = removed.pull("delphi", removed.pass_time(VERIFY_SECONDS + 3600)).conditions

@@ -87,6 +87,7 @@ def test_files_are_listed_and_extracted_also_after_a_move(
     assert (tmp_path / "out/data" / LATIN).read_bytes() == (live / LATIN).read_bytes()
 
 
+@pytest.mark.system
 def test_a_file_is_extracted_after_its_application_is_purged(saved: World, tmp_path: Path) -> None:
     saved.write("modules/idle/module.yaml", "module: idle\n")  # so that athens keeps an assignment
     saved.write("assignments/athens/idle.yaml", "{}\n")

@@ -18,7 +18,7 @@ from tests.cli.small_mesh import commit
 from tests.cli.test_json_schemas import validated_json
 from tests.world import DATABASE, World, git
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
 WEB = "modules/web/module.yaml"
 WEB_MODULE = f"""\

@@ -28,7 +28,7 @@ from tests.cli.mesh_setup import NODES, MeshSetup, gitmesh
 from tests.host.settled_mesh import publish_answers
 from tests.world import World, git
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 DAY = 86_400
 ALL_STATES = ("applied", "waiting", "failed", "behind", "unknown")

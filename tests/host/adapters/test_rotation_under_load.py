@@ -67,7 +67,6 @@ def memory() -> Iterator[Path]:
 @pytest.mark.rule("D2")
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("check", BENCHES)
-@pytest.mark.system
 def test_rotation_refuses_no_login_and_loses_no_row(
     check: str, request: pytest.FixtureRequest, memory: Path
 ) -> None:

@@ -19,7 +19,7 @@ from gitmesh.trust.documents import RunState
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 WEB = """\
 module: web

@@ -19,7 +19,7 @@ from tests.host.settled_mesh import FRESH, deployed_files, update_ref_files
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 STATE = f"{HOME}/trust/state.json"
 ROOT = f"{HOME}/trust/root.json"
