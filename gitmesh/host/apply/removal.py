@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
@@ -18,8 +19,10 @@ from gitmesh.host.apply.placement import Placement, prune
 from gitmesh.host.apply.result import LEFT, ApplyResult, container_subject, try_step
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import clock
+from gitmesh.host.node.accepted_declaration import load_accepted_declaration
+from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.programs import remove_disposable_containers
-from gitmesh.host.node.state import APPLIED, FAILED, AppliedAssignment
+from gitmesh.host.node.state import APPLIED, FAILED, AppliedAssignment, StateStore
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.units import is_volume_unit
 
@@ -27,8 +30,17 @@ from gitmesh.host.runtimes.units import is_volume_unit
 class RemovedAssignment:
     """An assignment that is no longer declared. Its containers and files are removed; its data is kept."""
 
-    def __init__(self, root: RootDir, runtime: Runtime, id_: str, before: AppliedAssignment) -> None:
+    def __init__(
+        self,
+        root: RootDir,
+        runtime: Runtime,
+        id_: str,
+        before: AppliedAssignment,
+        spec: AssignmentSpec | None,
+    ) -> None:
         self.id = id_
+        self.needs = spec.needs if spec else ()
+        self._start_order = sort_containers(spec) if spec else []
         self._root = root
         self._runtime = runtime
         self._before = before
@@ -49,7 +61,10 @@ class RemovedAssignment:
         try_step(self._placement, "its containers", remove)
 
     def _stop_order(self, containers: Collection[str]) -> list[str]:
-        return sorted(containers)
+        """Reverse the start order, so that a worker can still reach its queue while it shuts down."""
+        order = [self._before.slots.get(name, name) for name in reversed(self._start_order)]
+        declared = [name for name in order if name in containers]
+        return [*sorted(set(containers).difference(declared)), *declared]
 
     def prune(self, taken_over: Collection[str]) -> None:
         """Remove the assignment's files, unless a container could not be stopped.
@@ -99,19 +114,8 @@ class RemovedAssignment:
 class _StoppedAssignment(RemovedAssignment):
     """An assignment that is declared as stopped. Without its units, neither a boot nor a timer starts it."""
 
-    def __init__(
-        self, root: RootDir, runtime: Runtime, id_: str, before: AppliedAssignment, spec: AssignmentSpec
-    ) -> None:
-        super().__init__(root, runtime, id_, before)
-        self._spec = spec
-
     def _end_commands(self) -> None:
         """Do nothing: an operator may be repairing the stopped service."""
-
-    def _stop_order(self, containers: Collection[str]) -> list[str]:
-        order = [self._before.slots.get(name, name) for name in reversed(sort_containers(self._spec))]
-        declared = [name for name in order if name in containers]
-        return [*sorted(set(containers).difference(declared)), *declared]
 
     def prune(self, taken_over: Collection[str]) -> None:
         """Remove the assignment's files, except those that keep its volumes."""
@@ -149,10 +153,11 @@ class _AwaitingData(RemovedAssignment):
         id_: str,
         *,
         before: AppliedAssignment,
+        spec: AssignmentSpec | None,
         why_: Mapping[str, str],
         now: int,
     ) -> None:
-        super().__init__(root, runtime, id_, before)
+        super().__init__(root, runtime, id_, before, spec)
         rested = before.failed.keys() == why_.keys()
         self._since = before.since if rested else now
         self._why = {name: f"since {clock.format_utc(self._since)} {each}" for name, each in why_.items()}
@@ -190,28 +195,44 @@ def leaving_assignments(
     ready: Collection[str],
     now: int,
 ) -> list[RemovedAssignment]:
-    """Return the assignments whose containers must stop. Those in `ready` are about to be updated."""
-    left = [
-        RemovedAssignment(root, runtime, id_, applied[id_]) for id_ in _removed_ids(applied, filled, ready)
-    ]
+    """Return the assignments to stop, consumers first. Those in `ready` are about to be updated."""
+    removed = _removed_ids(applied, filled, ready)
+    specs = _load_applied_specs(root, applied, [*removed, *filled.awaiting_data])
+    left = [RemovedAssignment(root, runtime, id_, applied[id_], specs.get(id_)) for id_ in removed]
+
     for id_, why_ in sorted(filled.awaiting_data.items()):
         before = applied.get(id_, AppliedAssignment(FAILED))
-        left.append(_AwaitingData(root, runtime, id_, before=before, why_=why_, now=now))
-    return [*left, *_stopped_assignments(root, runtime, filled.stopped, applied)]
+        left.append(_AwaitingData(root, runtime, id_, before=before, spec=specs.get(id_), why_=why_, now=now))
+
+    # Compare modules, because an applied assignment may have the node's previous name.
+    stopped = {module_of(id_): spec for id_, spec in filled.stopped.items()}
+    for id_, before in applied.items():
+        if spec := stopped.get(module_of(id_)):
+            left.append(_StoppedAssignment(root, runtime, id_, before, spec))
+    return _sort_consumers_first(left)
 
 
-def _stopped_assignments(
-    root: RootDir,
-    runtime: Runtime,
-    specs: Mapping[str, AssignmentSpec],
-    applied: Mapping[str, AppliedAssignment],
-) -> Iterator[_StoppedAssignment]:
-    """Yield the applied assignments to stop, consumers first. They may have the node's previous name."""
-    needs = {id_: sorted(specs.keys() & spec.needs) for id_, spec in specs.items()}
-    for declared in reversed(sort_by_dependency(needs)):
-        for id_, before in applied.items():
-            if module_of(id_) == module_of(declared):
-                yield _StoppedAssignment(root, runtime, id_, before, specs[declared])
+def _load_applied_specs(
+    root: RootDir, applied: Mapping[str, AppliedAssignment], ids: Collection[str]
+) -> dict[str, AssignmentSpec]:
+    """Return the last applied specs of `ids`. A damaged bundle is skipped, so that it cannot block a stop."""
+    bundles = {id_: applied[id_].bundle for id_ in ids if id_ in applied}
+    specs: dict[str, AssignmentSpec] = {}
+    for bundle in set(bundles.values()):
+        with suppress(DamagedStateError):
+            declaration = load_accepted_declaration(StateStore(root), bundle)
+            declared = declaration.assignments if declaration else {}
+            specs |= {id_: spec for id_, spec in declared.items() if bundles.get(id_) == bundle}
+    return specs
+
+
+def _sort_consumers_first(leaving: Sequence[RemovedAssignment]) -> list[RemovedAssignment]:
+    consumers: dict[str, list[str]] = {module_of(each.id): [] for each in leaving}
+    for each in leaving:
+        for provider in consumers.keys() & map(module_of, each.needs):
+            consumers[provider].append(module_of(each.id))
+    positions = {module: position for position, module in enumerate(sort_by_dependency(consumers))}
+    return sorted(leaving, key=lambda each: positions[module_of(each.id)])
 
 
 def _removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import MESH_MODULE, AssignmentSpec, Declaration, GuardSpec
 from gitmesh.core.model.relay import RELAY_PORT
 from gitmesh.host.data.journal import load_journals
+from gitmesh.host.node.accepted_declaration import load_accepted_declaration
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.relay_unit import installed_relays
-from gitmesh.trust.declaration_bytes import read_declaration
 
 
 def guarded_specs(node: LocalNode, declaration: Declaration) -> dict[str, AssignmentSpec]:
@@ -57,8 +57,8 @@ def with_running_paths(node: LocalNode, declaration: Declaration) -> Declaration
             by_bundle.setdefault(bundle, set()).add(id_)
     for bundle, ids in by_bundle.items():
         with suppress(DamagedStateError):  # the declared connections remain
-            files = node.state.accepted(bundle)
-            earlier = read_declaration(files["declaration.json"], files).assignments if files else {}
+            accepted = load_accepted_declaration(node.state, bundle)
+            earlier = accepted.assignments if accepted else {}
             for id_ in ids.intersection(earlier, specs):
                 specs[id_] = replace(specs[id_], connects=(*specs[id_].connects, *earlier[id_].destinations))
     return replace(declaration, assignments=specs)

@@ -9,12 +9,12 @@ from msgspec import Struct
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
+from gitmesh.host.node.accepted_declaration import load_accepted_declaration
 from gitmesh.host.node.home import CACHE
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.own_keys import OwnKeyPairs
 from gitmesh.host.node.policy import Policy, read_policy
 from gitmesh.host.node.state import StateStore
-from gitmesh.trust.declaration_bytes import read_declaration
 
 
 class LocalNode(Struct, frozen=True, kw_only=True):
@@ -50,5 +50,4 @@ class LocalNode(Struct, frozen=True, kw_only=True):
     def applied_declaration(self, id_: str) -> Declaration | None:
         """Return the declaration from which an assignment was last applied, or None."""
         applied = self.state.applied().assignments.get(id_)
-        files = self.state.accepted(applied.bundle) if applied and applied.bundle else None
-        return read_declaration(files["declaration.json"], files) if files else None
+        return load_accepted_declaration(self.state, applied.bundle) if applied else None

@@ -1,0 +1,46 @@
+"""Containers that leave a node stop before those that they depend on."""
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.host.apply.update import apply
+from gitmesh.host.fill.holes import fill
+from gitmesh.host.node.state import ACCEPTED, StateStore
+from gitmesh.trust.declaration_bytes import declaration_blob
+from tests.host.sample_declaration import DECLARATION, VALUES
+
+# Neither alphabetical order nor its reverse is correct for these names.
+CONTAINERS = {
+    "beat": ContainerSpec("shop:1", plain={"after": ["worker"]}),
+    "queue": ContainerSpec("redis:8"),
+    "worker": ContainerSpec("shop:1", plain={"after": ["queue"]}),
+}
+SERVICES = {
+    "postgres@athens": AssignmentSpec("postgres", containers={"postgres": ContainerSpec("postgres:17")}),
+    "shop@athens": AssignmentSpec("shop", containers=CONTAINERS, needs=("postgres@athens",)),
+}
+STOPS = ["stop beat", "stop worker", "stop queue", "stop postgres"]
+
+
+@pytest.fixture
+def bundle(node):
+    declaration = replace(DECLARATION, assignments=SERVICES)
+    name = StateStore(node.root).accept(1, {"declaration.json": declaration_blob(declaration)})
+    apply(node.root, fill(declaration, VALUES), node.runtime, now=1, bundle=name)
+    node.runtime.take()
+    return name
+
+
+@pytest.mark.usefixtures("bundle")
+@pytest.mark.parametrize("stopped", [[], ["postgres@athens"], list(SERVICES)])
+def test_removed_and_stopped_services_stop_in_reverse_start_order(node, stopped):
+    remaining = {id_: replace(SERVICES[id_], stopped=True) for id_ in stopped}
+    node.apply(replace(DECLARATION, assignments=remaining))
+    assert node.runtime.take() == STOPS
+
+
+def test_damaged_bundle_does_not_block_a_removal(node, bundle):
+    node.root.write(f"{ACCEPTED}/{bundle}/declaration.json", b"damaged")
+    node.apply(replace(DECLARATION, assignments={}))
+    assert sorted(node.runtime.take()) == sorted(STOPS)
