@@ -119,6 +119,6 @@ def _check_limit(draft: ResolutionDraft, previews: Sequence[Assignment]) -> Iter
             newest.at,
             answers=(
                 Fix("raise `previews.limit` in mesh.yaml"),
-                Fix("or close the previews that expire first", close, cost=Cost.LOSES_DATA),
+                Fix("or close the oldest previews", close, cost=Cost.LOSES_DATA),
             ),
         )
