@@ -145,7 +145,8 @@ def test_forward_authentication_and_oidc(booted: Lab) -> None:
         shutil.copytree(module_folder("sso"), booted[LAPTOP].home / "example/modules/sso") / "module.yaml"
     )
     for reference, image in select_images("sso").items():
-        pushed = push_image(booted.network.enclosure, booted.folder, reference.partition("/")[2], image)
+        name = reference.partition("@")[0].partition("/")[2]
+        pushed = push_image(booted.network.enclosure, booted.folder, name, image)
         module.write_text(module.read_text().replace(reference, pushed))
     password = password_in(in_clone(booted, "gitmesh add sso --yes"))
     assert (
