@@ -7,6 +7,7 @@ share state and run in order. They print durations, which mean something only on
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import time
 from collections.abc import Iterable, Iterator
@@ -27,6 +28,8 @@ pytestmark = [pytest.mark.system, pytest.mark.real]
 PRODUCTION, STAGING = "notes", "notes-staging"
 PREVIEWS = [f"{STAGING}-pr-{number}" for number in (1, 2, 3)]
 INSTANCES = [PRODUCTION, STAGING, *PREVIEWS]
+HAS_LOAD = os.environ.get("GITMESH_LOAD") != "0"
+"""Without load, the printed durations are comparable, but the tests of production's requests cannot run."""
 
 _SQL = "podman exec example.postgres-staging.postgres psql -U postgres -Atc"
 _WEED = "podman exec -i example.seaweedfs-staging.seaweedfs weed shell -master=127.0.0.1:9333 2> /dev/null"
@@ -53,7 +56,8 @@ _RESOURCES = {
 @pytest.fixture(scope="module")
 def operator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workstation]:
     with notes_site(tmp_path_factory.mktemp("lab") / "machines") as made:
-        start_visitors(made.lab, {SECOND: f"{PRODUCTION}.example.org"})
+        if HAS_LOAD:
+            start_visitors(made.lab, {SECOND: f"{PRODUCTION}.example.org"})
         yield made
 
 
