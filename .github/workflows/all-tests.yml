@@ -18,7 +18,7 @@ jobs:
   all:
     name: All tiers
     runs-on: ${{ vars.ALL_TESTS_RUNNER || 'ubuntu-24.04' }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
