@@ -13,7 +13,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.record import Orphan
 from gitmesh.fsops import RootDir
@@ -25,6 +24,7 @@ from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node import state
 from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.host.node.state import StateStore
+from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
 from tests.crash.persistent_runtime import PersistentRuntime
 from tests.host.sample_declaration import (
     DATABASE,
@@ -110,7 +110,7 @@ class Step:
         """Accept the deploy and apply it, as a pull does."""
         with RootDir(machine.root) as root:
             kept = StateStore(root)
-            document = json.dumps(codec.encode(self.declaration)).encode()
+            document = declaration_blob(self.declaration)
             name = kept.accept(self.seq, {"declaration.json": document}, kept.bundles_in_use())
             runtime = PersistentRuntime(root, machine.runs, self.ill)
 
@@ -121,7 +121,7 @@ class Step:
                     return None
                 if files is None:
                     return None
-                declared = codec.decode(Declaration, json.loads(files["declaration.json"]))
+                declared = read_declaration(files["declaration.json"])
                 return fill(declared, self.values).assignments.get(id_)
 
             settled = converge(root, runtime, self.filled, earlier, now=self.now, bundle=name)

@@ -15,7 +15,7 @@ from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.due_jobs import startable_part
-from gitmesh.host.apply.order import container_order
+from gitmesh.host.apply.order import container_order, sort_for_stop
 from gitmesh.host.apply.placement import (
     Placement,
     awaits_upgrade,
@@ -32,6 +32,7 @@ from gitmesh.host.apply.start_first import CandidateError, Replacement, replacea
 from gitmesh.host.apply.started_upgrades import check_revert, require_restore_point
 from gitmesh.host.data.observe import DirectoryObserver
 from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.node.accepted_declaration import load_specs_if_readable
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLIED, APPLYING, FAILED, AppliedAssignment, ManagedDirectory, StateStore
 from gitmesh.host.runtimes.base import Runtime, RuntimeFile, container_files
@@ -265,7 +266,9 @@ class AssignmentUpdate:
         """Stop removed and changed containers, last started first."""
         left = sorted(self._observed.keys() - self._filled.containers.keys())
         changed = [name for name in reversed(self._container_order()) if self._must_stop(name)]
-        for name in (*left, *changed):
+        # Only the previous version knows what depends on a removed container.
+        previous = load_specs_if_readable(StateStore(self._root), self._before.bundle) if left else {}
+        for name in sort_for_stop([*left, *changed], previous.get(self.id), self._before.slots):
             if self._try(container_subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)
 

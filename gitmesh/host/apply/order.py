@@ -1,8 +1,8 @@
-"""The order in which assignments and their containers start. Pure."""
+"""The order in which assignments and their containers start and stop. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.dependencies import sort_by_dependency
@@ -31,6 +31,16 @@ def sort_containers(spec: AssignmentSpec) -> list[str]:
             for name, one in containers.items()
         }
     )
+
+
+def sort_for_stop(names: Sequence[str], spec: AssignmentSpec | None, slots: Mapping[str, str]) -> list[str]:
+    """Reverse the start order of `spec`, so that a worker can reach its queue while it shuts down.
+
+    Containers that `spec` does not declare come first, in their given order.
+    """
+    started = [slots.get(name, name) for name in sort_containers(spec)] if spec else []
+    undeclared = [name for name in names if name not in started]
+    return undeclared + [name for name in reversed(started) if name in names]
 
 
 def _start_dependencies(container: ContainerSpec) -> list[str]:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 
 from msgspec.structs import replace
 
@@ -14,13 +13,12 @@ from gitmesh.core.model.dependencies import sort_by_dependency
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.paths import contains_any_path
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.order import sort_containers
+from gitmesh.host.apply.order import sort_for_stop
 from gitmesh.host.apply.placement import Placement, prune
 from gitmesh.host.apply.result import LEFT, ApplyResult, container_subject, try_step
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import clock
-from gitmesh.host.node.accepted_declaration import load_accepted_declaration
-from gitmesh.host.node.home import DamagedStateError
+from gitmesh.host.node.accepted_declaration import load_specs_if_readable
 from gitmesh.host.node.programs import remove_disposable_containers
 from gitmesh.host.node.state import APPLIED, FAILED, AppliedAssignment, StateStore
 from gitmesh.host.runtimes.base import Runtime
@@ -40,7 +38,7 @@ class RemovedAssignment:
     ) -> None:
         self.id = id_
         self.needs = spec.needs if spec else ()
-        self._start_order = sort_containers(spec) if spec else []
+        self._spec = spec
         self._root = root
         self._runtime = runtime
         self._before = before
@@ -52,19 +50,13 @@ class RemovedAssignment:
         self._end_commands()
         observed: list[str] = []
         try_step(self._placement, "its containers", lambda: observed.extend(self._runtime.observe(self.id)))
-        for name in self._stop_order(observed):
+        for name in sort_for_stop(sorted(observed), self._spec, self._before.slots):
             if try_step(self._placement, container_subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)
 
     def _end_commands(self) -> None:
         remove = partial(remove_disposable_containers, self._root.path, self.id)
         try_step(self._placement, "its containers", remove)
-
-    def _stop_order(self, containers: Collection[str]) -> list[str]:
-        """Reverse the start order, so that a worker can still reach its queue while it shuts down."""
-        order = [self._before.slots.get(name, name) for name in reversed(self._start_order)]
-        declared = [name for name in order if name in containers]
-        return [*sorted(set(containers).difference(declared)), *declared]
 
     def prune(self, taken_over: Collection[str]) -> None:
         """Remove the assignment's files, unless a container could not be stopped.
@@ -196,13 +188,16 @@ def leaving_assignments(
     now: int,
 ) -> list[RemovedAssignment]:
     """Return the assignments to stop, consumers first. Those in `ready` are about to be updated."""
-    removed = _removed_ids(applied, filled, ready)
-    specs = _load_applied_specs(root, applied, [*removed, *filled.awaiting_data])
-    left = [RemovedAssignment(root, runtime, id_, applied[id_], specs.get(id_)) for id_ in removed]
+    load_specs = cache(partial(load_specs_if_readable, StateStore(root)))
+    left = []
+    for id_ in _removed_ids(applied, filled, ready):
+        spec = load_specs(applied[id_].bundle).get(id_)
+        left.append(RemovedAssignment(root, runtime, id_, applied[id_], spec))
 
     for id_, why_ in sorted(filled.awaiting_data.items()):
         before = applied.get(id_, AppliedAssignment(FAILED))
-        left.append(_AwaitingData(root, runtime, id_, before=before, spec=specs.get(id_), why_=why_, now=now))
+        spec = load_specs(before.bundle).get(id_)
+        left.append(_AwaitingData(root, runtime, id_, before=before, spec=spec, why_=why_, now=now))
 
     # Compare modules, because an applied assignment may have the node's previous name.
     stopped = {module_of(id_): spec for id_, spec in filled.stopped.items()}
@@ -210,20 +205,6 @@ def leaving_assignments(
         if spec := stopped.get(module_of(id_)):
             left.append(_StoppedAssignment(root, runtime, id_, before, spec))
     return _sort_consumers_first(left)
-
-
-def _load_applied_specs(
-    root: RootDir, applied: Mapping[str, AppliedAssignment], ids: Collection[str]
-) -> dict[str, AssignmentSpec]:
-    """Return the last applied specs of `ids`. A damaged bundle is skipped, so that it cannot block a stop."""
-    bundles = {id_: applied[id_].bundle for id_ in ids if id_ in applied}
-    specs: dict[str, AssignmentSpec] = {}
-    for bundle in set(bundles.values()):
-        with suppress(DamagedStateError):
-            declaration = load_accepted_declaration(StateStore(root), bundle)
-            declared = declaration.assignments if declaration else {}
-            specs |= {id_: spec for id_, spec in declared.items() if bundles.get(id_) == bundle}
-    return specs
 
 
 def _sort_consumers_first(leaving: Sequence[RemovedAssignment]) -> list[RemovedAssignment]:

@@ -2,12 +2,25 @@
 
 from __future__ import annotations
 
-from gitmesh.core.model.declaration import Declaration
+from collections.abc import Mapping
+
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.state import StateStore
 from gitmesh.trust.declaration_bytes import read_declaration
+from gitmesh.trust.errors import VerificationError
 
 
 def load_accepted_declaration(state: StateStore, bundle: str) -> Declaration | None:
-    """Return None if the node has no such bundle. Raises `DamagedStateError`."""
+    """Return None for an unknown bundle. Raises `DamagedStateError`, `VerificationError` and OSError."""
     files = state.accepted(bundle) if bundle else None
     return read_declaration(files["declaration.json"], files) if files else None
+
+
+def load_specs_if_readable(state: StateStore, bundle: str) -> Mapping[str, AssignmentSpec]:
+    """Return the bundle's assignments, or none, for work that a damaged bundle must not block."""
+    try:
+        declaration = load_accepted_declaration(state, bundle)
+    except (DamagedStateError, VerificationError, OSError):
+        return {}
+    return declaration.assignments if declaration else {}

@@ -44,3 +44,20 @@ def test_damaged_bundle_does_not_block_a_removal(node, bundle):
     node.root.write(f"{ACCEPTED}/{bundle}/declaration.json", b"damaged")
     node.apply(replace(DECLARATION, assignments={}))
     assert sorted(node.runtime.take()) == sorted(STOPS)
+
+
+def test_bundle_that_cannot_be_decoded_does_not_block_a_removal(node):
+    name = StateStore(node.root).accept(1, {"declaration.json": b"{}"})
+    apply(
+        node.root, fill(replace(DECLARATION, assignments=SERVICES), VALUES), node.runtime, now=1, bundle=name
+    )
+    node.runtime.take()
+    node.apply(replace(DECLARATION, assignments={}))
+    assert sorted(node.runtime.take()) == sorted(STOPS)
+
+
+@pytest.mark.usefixtures("bundle")
+def test_container_that_an_update_removes_stops_after_those_that_used_it(node):
+    shop = replace(SERVICES["shop@athens"], containers={"worker": ContainerSpec("shop:2")})
+    node.apply(replace(DECLARATION, assignments=SERVICES | {"shop@athens": shop}))
+    assert node.runtime.take() == ["stop beat", "stop worker", "stop queue", "start worker"]
