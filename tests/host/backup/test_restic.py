@@ -47,7 +47,8 @@ def random_files(folder: Path, mebibytes: int) -> str:
 def test_only_idle_commands_time_out(
     repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(restic_process, "STALL_SECONDS", 3)
+    # restic may read a whole pack from the socket, then sleep for four seconds to keep to its limit.
+    monkeypatch.setattr(restic_process, "STALL_SECONDS", 6)
     reports: list[tuple[int, int]] = []
     slow = limited(repository, MIB).with_progress(lambda *each: reports.append(each))
     saved = slow.backup("--pack-size=4", random_files(tmp_path / "data", 12))
