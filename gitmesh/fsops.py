@@ -419,6 +419,9 @@ def _create_atomically(
         if durable:
             fault("fsync", full_path)
             os.fsync(descriptor)
+        # Renaming would replace an empty directory that another writer has just created, and may have open.
+        if content is None and os.access(name, os.F_OK, dir_fd=directory):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
         fault("rename", full_path)
         os.rename(staged, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
@@ -438,7 +441,12 @@ def _ensure_directory_at(parent: int, name: str, mode: int, owner: Owner | None,
     try:
         descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
-        return _create_atomically(parent, name, None, mode=mode, owner=owner, full_path=full_path)
+        try:
+            return _create_atomically(parent, name, None, mode=mode, owner=owner, full_path=full_path)
+        except OSError as error:
+            if error.errno not in (errno.EEXIST, errno.ENOTEMPTY):
+                raise
+        descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)  # another writer was first
     with _closing_descriptor(descriptor):
         found = os.fstat(descriptor)
         owned = owner in (None, (found.st_uid, found.st_gid)) or _try_chown(descriptor, owner, full_path)

@@ -412,3 +412,19 @@ def test_row_57_a_private_file_is_checked_on_the_descriptor_it_is_read_from(tmp_
     (tmp_path / "link").symlink_to(key)
     with pytest.raises(OSError, match="symbolic links"):
         fsops.read_private(tmp_path / "link")
+
+
+@pytest.mark.parametrize(("step", "created"), [("fsync", "cache"), ("rename", "cache/entry")])
+def test_directory_that_another_writer_creates_first_is_kept(tmp_path: Path, step: str, created: str) -> None:
+    target, inodes = tmp_path / "cache", []
+
+    def create_first(operation: str, _path: str) -> None:
+        if operation == step and not inodes:
+            (tmp_path / created).mkdir(parents=True)
+            inodes.append(target.stat().st_ino)
+
+    fsops.fault = create_first
+    fsops.make_directory(target, 0o700)
+    assert [target.stat().st_ino] == inodes
+    assert stat.S_IMODE(target.stat().st_mode) == 0o700
+    assert list(tmp_path.iterdir()) == [target]
