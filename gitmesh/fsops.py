@@ -84,9 +84,16 @@ def make_directory(path: Path, mode: int = 0o755, owner: Owner | None = None) ->
     Returns False if `owner` could not be set. Raises `OSError` with `path`.
     """
     if not path.parent.is_dir():
-        make_directory(path.parent)
+        _make_parents(path)
     with _errors_with_path(path), _open_directory(path.parent) as parent:
         return _ensure_directory_at(parent, path.name, mode, owner, str(path))
+
+
+def _make_parents(path: Path) -> None:
+    for each in reversed(path.parents):
+        if not each.is_dir():
+            with _errors_with_path(each), _open_directory(each.parent) as parent:
+                os.close(_open_or_create_directory(parent, each.name, 0o755, None, str(each)))
 
 
 def remove(path: Path) -> bool:
@@ -321,10 +328,9 @@ class RootDir:
                 except FileNotFoundError:
                     if not make:
                         raise
-                    _ensure_directory_at(
+                    below = _open_or_create_directory(
                         descriptor, name, 0o755, None, self.shown("/".join(components[: position + 1]))
                     )
-                    below = _open_at(descriptor, name, os.O_RDONLY | os.O_DIRECTORY)
                 os.close(descriptor)
                 descriptor = below
             yield descriptor
@@ -436,18 +442,28 @@ def _create_atomically(
     return owned
 
 
+def _open_or_create_directory(parent: int, name: str, mode: int, owner: Owner | None, full_path: str) -> int:
+    """Return a directory's descriptor. `mode` and `owner` apply only if this call creates it."""
+    with suppress(FileNotFoundError):
+        return _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if mode == stat.S_IRWXU and owner is None:
+            # Empty private directories serve as locks, and a rename could replace one that is held.
+            fault("mkdir", full_path)
+            os.mkdir(name, mode, dir_fd=parent)
+            _sync_directory(parent, full_path)
+        else:
+            _create_atomically(parent, name, None, mode=mode, owner=owner, full_path=full_path)
+    except OSError as error:
+        is_created_by_another = error.errno in (errno.EEXIST, errno.ENOTEMPTY)
+        if not is_created_by_another:
+            raise
+    return _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
+
+
 def _ensure_directory_at(parent: int, name: str, mode: int, owner: Owner | None, full_path: str) -> bool:
     """Create a directory or update its mode and owner. Return False if `owner` could not be set."""
-    try:
-        descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
-    except FileNotFoundError:
-        try:
-            return _create_atomically(parent, name, None, mode=mode, owner=owner, full_path=full_path)
-        except OSError as error:
-            if error.errno not in (errno.EEXIST, errno.ENOTEMPTY):
-                raise
-        descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)  # another writer was first
-    with _closing_descriptor(descriptor):
+    with _closing_descriptor(_open_or_create_directory(parent, name, mode, owner, full_path)) as descriptor:
         found = os.fstat(descriptor)
         owned = owner in (None, (found.st_uid, found.st_gid)) or _try_chown(descriptor, owner, full_path)
         if stat.S_IMODE(os.fstat(descriptor).st_mode) != mode:

@@ -414,8 +414,11 @@ def test_row_57_a_private_file_is_checked_on_the_descriptor_it_is_read_from(tmp_
         fsops.read_private(tmp_path / "link")
 
 
-@pytest.mark.parametrize(("step", "created"), [("fsync", "cache"), ("rename", "cache/entry")])
-def test_directory_that_another_writer_creates_first_is_kept(tmp_path: Path, step: str, created: str) -> None:
+@pytest.mark.parametrize(
+    ("step", "created", "mode"),
+    [("mkdir", "cache", 0o700), ("fsync", "cache", 0o750), ("rename", "cache/entry", 0o750)],
+)
+def test_directory_that_another_writer_creates_first_is_kept(tmp_path, step, created, mode):
     target, inodes = tmp_path / "cache", []
 
     def create_first(operation: str, _path: str) -> None:
@@ -424,7 +427,33 @@ def test_directory_that_another_writer_creates_first_is_kept(tmp_path: Path, ste
             inodes.append(target.stat().st_ino)
 
     fsops.fault = create_first
-    fsops.make_directory(target, 0o700)
+    fsops.make_directory(target, mode)
     assert [target.stat().st_ino] == inodes
-    assert stat.S_IMODE(target.stat().st_mode) == 0o700
+    assert stat.S_IMODE(target.stat().st_mode) == mode
     assert list(tmp_path.iterdir()) == [target]
+
+
+def test_lock_directory_is_not_replaced_at_the_last_moment(tmp_path):
+    lock, inodes = tmp_path / "lock", set()
+
+    def create_too(operation, _path):
+        if operation in ("rename", "fsyncdir"):
+            lock.mkdir(exist_ok=True)
+            inodes.add(lock.stat().st_ino)
+
+    fsops.fault = create_too
+    fsops.make_directory(lock, 0o700)
+    assert inodes == {lock.stat().st_ino}
+
+
+@pytest.mark.parametrize("uses_root", [False, True])
+def test_parent_that_another_writer_creates_first_stays_private(tmp_path, uses_root):
+    parent = tmp_path / "private"
+    fsops.fault = lambda *_: parent.mkdir(0o700, exist_ok=True)
+    if uses_root:
+        with fsops.RootDir(tmp_path) as root:
+            root.write("private/entry", b"")
+    else:
+        fsops.make_directory(parent / "entry")
+    assert (parent / "entry").exists()
+    assert stat.S_IMODE(parent.stat().st_mode) == 0o700
