@@ -266,8 +266,9 @@ class AssignmentUpdate:
         """Stop removed and changed containers, last started first."""
         left = sorted(self._observed.keys() - self._filled.containers.keys())
         changed = [name for name in reversed(self._container_order()) if self._must_stop(name)]
-        # Only the previous version knows what depends on a removed container.
-        previous = load_specs_if_readable(StateStore(self._root), self._before.bundle) if left else {}
+        # Only the previous version knows what depends on a removed container. After a switch, it is draining.
+        bundle = next((each.bundle for each in self._before.draining.values()), self._before.bundle)
+        previous = load_specs_if_readable(StateStore(self._root), bundle) if left else {}
         for name in sort_for_stop([*left, *changed], previous.get(self.id), self._before.slots):
             if self._try(container_subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)

@@ -8,6 +8,7 @@ from gitmesh.host.apply.update import apply
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.state import ACCEPTED, StateStore
 from gitmesh.trust.declaration_bytes import declaration_blob
+from tests.host.apply.test_start_first import SwitchingRuntime
 from tests.host.sample_declaration import DECLARATION, VALUES
 
 # Neither alphabetical order nor its reverse is correct for these names.
@@ -61,3 +62,15 @@ def test_container_that_an_update_removes_stops_after_those_that_used_it(node):
     shop = replace(SERVICES["shop@athens"], containers={"worker": ContainerSpec("shop:2")})
     node.apply(replace(DECLARATION, assignments=SERVICES | {"shop@athens": shop}))
     assert node.runtime.take() == ["stop beat", "stop worker", "stop queue", "start worker"]
+
+
+def test_start_first_update_keeps_the_stop_order_of_the_previous_version(node):
+    runtime = SwitchingRuntime(node.root)
+    for number, others in ((1, CONTAINERS), (2, {"worker": ContainerSpec("shop:2")})):
+        web = ContainerSpec(f"shop:{number}", health={"tcp": 80}, plain={"update": "start-first"})
+        shop = AssignmentSpec("shop", containers={"web": web, **others})
+        declaration = replace(DECLARATION, assignments={"shop@athens": shop})
+        name = StateStore(node.root).accept(number, {"declaration.json": declaration_blob(declaration)})
+        apply(node.root, fill(declaration, VALUES), runtime, now=number, bundle=name)
+    stops = [each for each in runtime.take() if each.startswith("stop ")]
+    assert stops == ["stop beat", "stop worker", "stop queue", "stop web_a"]
