@@ -71,7 +71,10 @@ def no_production_request_fails(operator: Workstation) -> Iterator[None]:
 @pytest.fixture(scope="module")
 def without_previews(operator: Workstation) -> dict[str, set[str]]:
     """The resources that exist when the first test asks for them."""
-    return list_resources(operator)
+    found = list_resources(operator)
+    # The first backup of staging may still be dumping its database, in a container with a random name.
+    found["containers"] = {each for each in found["containers"] if each.startswith("example.")}
+    return found
 
 
 def list_resources(operator: Workstation) -> dict[str, set[str]]:
@@ -82,7 +85,8 @@ def list_resources(operator: Workstation) -> dict[str, set[str]]:
 
 
 def running_containers(operator: Workstation) -> set[str]:
-    command = "podman ps --format '{{.Names}} {{.ID}} {{.StartedAt}}'"
+    """Return the containers of services, without those of backups."""
+    command = "podman ps --filter 'name=^example[.]' --format '{{.Names}} {{.ID}} {{.StartedAt}}'"
     return {line for node in (SERVER, SECOND) for line in operator.lab[node].shell(command).splitlines()}
 
 
