@@ -179,6 +179,7 @@ def test_provider_refuses_before_its_part_is_downloaded(
     saved.edit("assignments/athens/notes.yaml", ["restore", "only"], ["rows"])
     deploy(saved)
     monkeypatch.setattr(PointSource, "extent", lambda _: Extent(3_000_000, 1))
+    monkeypatch.setattr(PointSource, "batches", lambda _: ())
     monkeypatch.setattr(PointSource, "export", download)
     with disk_at(saved.root("delphi") / "var/lib/gitmesh/transfers"):
         for node in ("athens", "delphi", "athens"):
