@@ -181,8 +181,9 @@ class RecipeRunner:
             ("vault.json", "delphi", "you"),
             ("vault.json", "new-delphi", "you"),
         ):
-            if (self.home(there) / name).exists() and place != "bob's machine":
-                shutil.copy2(self.home(there) / name, self.home(here) / name)
+            source = self.world.folder / "homes" / there / name  # `home` would recreate a lost machine
+            if source.exists() and place != "bob's machine":
+                shutil.copy2(source, self.home(here) / name)
 
     def _listen(self, said: str) -> None:
         """Capture printed fingerprints and keys as variables for later commands."""
