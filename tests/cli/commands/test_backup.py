@@ -25,6 +25,7 @@ from gitmesh.host.backup.state import SCRATCH
 from gitmesh.host.pull.mesh_backup import MeshBackup
 from gitmesh.host.pull.metrics import write_metrics
 from gitmesh.trust.declaration_bytes import read_declaration
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import PASSWORD, USER, rest_storage
 from tests.host.settled_mesh import Faults, deployed_files, recording_operations
 from tests.world import World, git
@@ -76,6 +77,7 @@ def declared(world: World, node: str) -> Any:
 def notes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     """A mesh with one application, whose backups are enabled but not pulled yet."""
     monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})  # slow, and tested in test_recover.py
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     world = World.begin(tmp_path / "world", int(time.time()))
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
     world.write("modules/notes/module.yaml", MODULE)

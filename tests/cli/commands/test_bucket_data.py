@@ -34,6 +34,7 @@ from tests.cli.commands.test_backup import APP, MODULE, backup, deploy, gitmesh,
 from tests.cli.commands.test_restore_point import note, restore
 from tests.cli.commands.test_restore_space import disk_at, journal
 from tests.core.commit_sequence import MESH, deploy_first, resolve_next
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.seaweedfs import seaweedfs_in
 from tests.host.servers import ADDRESS, temporary_server
@@ -105,6 +106,7 @@ def site(request, tmp_path, monkeypatch):
     """A mesh with backups, and the servers of its providers `seaweedfs` and `spare`."""
     node = getattr(request, "param", "athens")
     monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     world = World.begin(tmp_path / "world", int(time.time()))
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
     world.edit(f"nodes/{node}.yaml", ["address"], ADDRESS)

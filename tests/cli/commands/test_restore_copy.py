@@ -32,6 +32,7 @@ from tests.cli.commands.test_bucket_data import FILES, USES, admin, connect, con
 from tests.cli.commands.test_restore_point import note
 from tests.cli.commands.test_restore_space import disk_at
 from tests.cli.test_json_schemas import validated_json
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.restore.test_database_copy import in_postgres, simulated_environment
 from tests.host.seaweedfs import seaweedfs_in
@@ -100,6 +101,7 @@ def site(request, tmp_path, monkeypatch):
     """Staging shares production's node and database server, or has its own on sparta."""
     node, world = request.param, World.begin(tmp_path / "world", int(time.time()))
     monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     environment = simulated_environment(world.folder / "containers", {})
     for name in ("PATH", "CONTAINERS"):
         monkeypatch.setenv(name, environment[name])
