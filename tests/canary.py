@@ -29,6 +29,7 @@ CANARY = "GMCANARY"
 _RAW = CANARY.encode()
 _LARGEST = 256 << 20
 _LARGEST_CACHED = 64 << 10
+_LOOSE_FOLDER = re.compile(r"/objects/[0-9a-f]{2}$")
 
 
 def _base64(shift: int) -> bytes:
@@ -153,12 +154,16 @@ def search(folder: Path) -> list[Leak]:
     A run leaves thousands of copies of a few meshes, so results are cached by content, and paths are strings.
     """
     found: list[Leak] = []
+    clean_objects: set[str] = set()
     for where, names, files in os.walk(folder):
         names.sort()
+        if _LOOSE_FOLDER.search(where):
+            found += _in_loose_objects(folder, where, files, clean_objects)
+            continue
         for name in sorted(files):
             found += _in_file(folder, f"{where}/{name}")
         if "objects" in names and "HEAD" in files:
-            found += _in_objects(folder, Path(where))
+            found += _in_packs(folder, Path(where))
     return found
 
 
@@ -185,25 +190,35 @@ def _in_file(folder: Path, path: str) -> list[Leak]:
     return [] if planted_reason(shown) else [Leak(shown, tuple(seen))]
 
 
-def _in_objects(folder: Path, repo: Path) -> list[Leak]:
-    shown = str(repo.relative_to(folder))
-    if planted_reason(shown):
-        return []
-    seen = sorted({each for blob in _inflated(repo) for each in _stored_encodings(blob)})
-    return [Leak(f"the objects of {shown}", tuple(seen))] if seen else []
-
-
-def _inflated(repo: Path) -> Iterator[bytes]:
-    """Yield the decompressed content of loose and packed objects."""
-    for path in repo.glob("objects/[0-9a-f][0-9a-f]/*"):
+def _in_loose_objects(folder: Path, where: str, names: list[str], clean: set[str]) -> Iterator[Leak]:
+    """Search one folder of loose objects. An id is a hash of the content, so `clean` ones are skipped."""
+    for name in names:
+        id_, path = where[-2:] + name, f"{where}/{name}"
+        if id_ in clean:
+            continue
         try:
             with FileIO(path) as file:
-                yield zlib.decompress(file.readall())
+                seen = encodings(zlib.decompress(file.readall()))
         except (OSError, zlib.error):
+            yield from _in_file(folder, path)
             continue
-    if any(repo.glob("objects/pack/*.pack")):
-        command = ["git", f"--git-dir={repo}", "cat-file", "--batch-all-objects", "--batch", "--unordered"]
-        yield subprocess.run(command, capture_output=True, check=False).stdout
+        if seen:
+            yield from _object_leaks(folder, Path(where).parents[1], seen)
+        else:
+            clean.add(id_)
+
+
+def _in_packs(folder: Path, repo: Path) -> list[Leak]:
+    if not any(repo.glob("objects/pack/*.pack")):
+        return []
+    command = ["git", f"--git-dir={repo}", "cat-file", "--batch-all-objects", "--batch", "--unordered"]
+    content = subprocess.run(command, capture_output=True, check=False).stdout
+    return _object_leaks(folder, repo, _stored_encodings(content))
+
+
+def _object_leaks(folder: Path, repo: Path, seen: list[str]) -> list[Leak]:
+    shown = str(repo.relative_to(folder))
+    return [Leak(f"the objects of {shown}", tuple(seen))] if seen and not planted_reason(shown) else []
 
 
 # --- Output and subprocesses ---

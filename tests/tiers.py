@@ -5,6 +5,8 @@ import itertools
 TIERS = ("unit", "smoke", "integration", "system")
 BOOTING = ("tests/lab/", "tests/host/runtimes/booted/")
 """Tests that boot machines, and spend about half of their time waiting for timers and restarts."""
+LONG = ("tests/years/", "tests/test_packaging.py", "tests/vault/rotation/")
+"""Long tests that come late in the alphabet, and would run alone at the end."""
 
 
 def tier_of(item):
@@ -30,7 +32,8 @@ def _slowest_files_first(items):
     by_file = {}
     for item in items:
         by_file.setdefault(item.path, []).append(item)
-    files = sorted(by_file.values(), key=lambda tests: -max(TIERS.index(tier_of(each)) for each in tests))
+    files = sorted(by_file.values(), key=lambda tests: not tests[0].nodeid.startswith(LONG))
+    files.sort(key=lambda tests: -max(TIERS.index(tier_of(each)) for each in tests))
     booting = [tests for tests in files if tests[0].nodeid.startswith(BOOTING)]
     others = [tests for tests in files if not tests[0].nodeid.startswith(BOOTING)]
     pairs = itertools.zip_longest(booting, others, fillvalue=())

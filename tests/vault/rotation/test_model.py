@@ -212,15 +212,15 @@ class Rotations:
             assert value is None or self._works(value), (node, value, self.world)
 
 
-def check_histories(machine: type[Rotations], examples: int) -> None:
-    """Run reproducible random histories, shrinking the first failure."""
+def check_histories(machine: type[Rotations], examples: int, *, shrink: bool = True) -> None:
+    """Run reproducible random histories. Shrinking is slow, and useless for an expected failure."""
 
     @seed(0)  # a derived seed would change with every edit of this function
     @settings(
         max_examples=examples,
         deadline=None,
         database=None,
-        phases=[Part.generate, Part.shrink],
+        phases=[Part.generate, Part.shrink] if shrink else [Part.generate],
         suppress_health_check=list(HealthCheck),
     )
     @given(st.sampled_from(INITIAL_HISTORIES), st.lists(st.sampled_from(EVENTS), min_size=20, max_size=60))
@@ -304,11 +304,11 @@ MISTAKES: dict[str, Callable[..., object]] = {
 def test_row_44_model_detects_state_machine_bugs(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rotation, name.strip(), MISTAKES[name])
     with pytest.raises(AssertionError):
-        check_histories(Rotations, EXAMPLES)
+        check_histories(Rotations, EXAMPLES, shrink=False)
 
 
 @pytest.mark.rule("S44")
 @pytest.mark.parametrize("machine", [Frozen, Replayed, Hasty], ids=lambda each: each.__name__.lower())
 def test_row_44_model_detects_participant_bugs(machine: type[Rotations]) -> None:
     with pytest.raises(AssertionError):
-        check_histories(machine, EXAMPLES)
+        check_histories(machine, EXAMPLES, shrink=False)
