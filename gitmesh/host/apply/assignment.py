@@ -59,6 +59,7 @@ class AssignmentUpdate:
         self._now = now
         self._known = before is not None
         self._before = before or AppliedAssignment(APPLIED)
+        self._previous_bundle = self._before.bundle  # a start-first switch advances `_before`
         self._placement = Placement()
         self._replacement = Replacement(root, runtime, self.id, self._before)
         self._observe()
@@ -266,9 +267,8 @@ class AssignmentUpdate:
         """Stop removed and changed containers, last started first."""
         left = sorted(self._observed.keys() - self._filled.containers.keys())
         changed = [name for name in reversed(self._container_order()) if self._must_stop(name)]
-        # Only the previous version knows what depends on a removed container. After a switch, it is draining.
-        bundle = next((each.bundle for each in self._before.draining.values()), self._before.bundle)
-        previous = load_specs_if_readable(StateStore(self._root), bundle) if left else {}
+        # Only the previous version knows what depends on a removed container.
+        previous = load_specs_if_readable(StateStore(self._root), self._previous_bundle) if left else {}
         for name in sort_for_stop([*left, *changed], previous.get(self.id), self._before.slots):
             if self._try(container_subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)

@@ -64,13 +64,18 @@ def test_container_that_an_update_removes_stops_after_those_that_used_it(node):
     assert node.runtime.take() == ["stop beat", "stop worker", "stop queue", "start worker"]
 
 
-def test_start_first_update_keeps_the_stop_order_of_the_previous_version(node):
+@pytest.mark.parametrize(
+    "earlier", [[(1, CONTAINERS)], [(1, {}), (2, CONTAINERS)]], ids=["at-the-switch", "during-a-drain"]
+)
+def test_start_first_update_keeps_the_stop_order_of_the_previous_version(node, earlier):
     runtime = SwitchingRuntime(node.root)
-    for number, others in ((1, CONTAINERS), (2, {"worker": ContainerSpec("shop:2")})):
-        web = ContainerSpec(f"shop:{number}", health={"tcp": 80}, plain={"update": "start-first"})
+    runtime.busy = True
+    deployments = [*earlier, (2, {"worker": ContainerSpec("shop:2")})]
+    for number, (web_version, others) in enumerate(deployments, 1):
+        web = ContainerSpec(f"shop:{web_version}", health={"tcp": 80}, plain={"update": "start-first"})
         shop = AssignmentSpec("shop", containers={"web": web, **others})
         declaration = replace(DECLARATION, assignments={"shop@athens": shop})
         name = StateStore(node.root).accept(number, {"declaration.json": declaration_blob(declaration)})
         apply(node.root, fill(declaration, VALUES), runtime, now=number, bundle=name)
     stops = [each for each in runtime.take() if each.startswith("stop ")]
-    assert stops == ["stop beat", "stop worker", "stop queue", "stop web_a"]
+    assert stops == ["stop beat", "stop worker", "stop queue"]
