@@ -3,7 +3,7 @@
 A file or directory is staged next to its target under a private, hidden name. Its owner and mode are set by
 descriptor, it is synced and renamed, and its parent is synced. A kill or power cut therefore leaves the
 complete old or new version, and the next write in that directory removes staged leftovers (S38). Modes never
-depend on the umask (S55).
+depend on the umask (S55). Only private directories of the current user are created in place.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import StrEnum
+from fnmatch import fnmatch
 
 from gitmesh import fsops
 
@@ -28,22 +29,28 @@ NEEDS_SPACE = frozenset({"open", "write", "mkdir", "fsync"})
 
 
 class Fault:
-    """An `fsops.fault` hook that fails operation number `at` and records that operation in `met`."""
+    """An `fsops.fault` hook that fails operation `at` and records that operation in `met`.
 
-    def __init__(self, at: int, how: FaultKind) -> None:
-        self.left = at
+    `at` is the operation's number, or a pattern such as `rename */app.json`.
+    """
+
+    def __init__(self, at: int | str, how: FaultKind) -> None:
+        self.at = at
+        self.count = 0
         self.how = how
         self.met = ""
 
     def __call__(self, operation: str, path: str) -> None:
-        self.left -= 1
-        if self.left == 0:
-            self.met = f"{operation} {path}"
+        self.count += 1
+        name = f"{operation} {path}"
+        is_due = fnmatch(name, self.at) if isinstance(self.at, str) else self.count == self.at
+        if is_due and not self.met:
+            self.met = name
             if self.how is FaultKind.KILL:
                 os.kill(os.getpid(), signal.SIGKILL)
             if self.how is FaultKind.EIO:
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
-        if self.left <= 0 and self.how is FaultKind.ENOSPC and operation in NEEDS_SPACE:
+        if self.met and self.how is FaultKind.ENOSPC and operation in NEEDS_SPACE:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
@@ -66,7 +73,7 @@ def operations(run: Callable[[], object]) -> list[str]:
     return seen
 
 
-def run_with_fault(run: Callable[[], object], at: int, how: FaultKind) -> bool:
+def run_with_fault(run: Callable[[], object], at: int | str, how: FaultKind) -> bool:
     """Call `run` with a fault at operation `at` and return whether that operation was reached.
 
     Kills happen in a forked child. For other faults, any exception except OSError is a bug.

@@ -22,7 +22,7 @@ class RecordedStep:
     operations: tuple[str, ...]
     versions: Mapping[str, set[tuple[object, ...]]]
 
-    def disturb(self, machine: Machine, at: int, how: FaultKind) -> bool:
+    def disturb(self, machine: Machine, at: int | str, how: FaultKind) -> bool:
         """Apply with a fault at operation `at` and return whether it was reached.
 
         Assert that no file is partially written and no data is lost.

@@ -23,20 +23,12 @@ pytestmark = pytest.mark.integration
 STEPS = tuple(each.name for each in lifecycle_steps())
 SAMPLE = 3
 REGRESSION_FAULTS = (
-    (8, FaultKind.EIO),
-    (12, FaultKind.EIO),
-    (5, FaultKind.EIO),
-    (8, FaultKind.EIO),
-    (3, FaultKind.EIO),
-    (12, FaultKind.KILL),
-    (8, FaultKind.EIO),
-    (12, FaultKind.EIO),
-    (11, FaultKind.ENOSPC),
-    (10, FaultKind.EIO),
-    (5, FaultKind.KILL),
-    (1, FaultKind.EIO),
+    ("reload *", FaultKind.KILL),
+    ("write */app.json", FaultKind.EIO),
+    ("write */app.json", FaultKind.KILL),
+    ("fetch *", FaultKind.EIO),
 )
-"""A sequence from a long run: a write fails, its retry is killed, and then an image is missing."""
+"""After a kill, rewriting an unchanged file fails, its retry is killed, and then an image is missing."""
 CHAIN = 12
 """The maximum number of consecutive faulty runs."""
 SHARDS = 16
