@@ -154,7 +154,7 @@ def search(folder: Path) -> list[Leak]:
     A run leaves thousands of copies of a few meshes, so results are cached by content, and paths are strings.
     """
     found: list[Leak] = []
-    clean_objects: set[str] = set()
+    clean_objects: set[int] = set()
     for where, names, files in os.walk(folder):
         names.sort()
         if _LOOSE_FOLDER.search(where):
@@ -190,22 +190,21 @@ def _in_file(folder: Path, path: str) -> list[Leak]:
     return [] if planted_reason(shown) else [Leak(shown, tuple(seen))]
 
 
-def _in_loose_objects(folder: Path, where: str, names: list[str], clean: set[str]) -> Iterator[Leak]:
-    """Search one folder of loose objects. An id is a hash of the content, so `clean` ones are skipped."""
+def _in_loose_objects(folder: Path, where: str, names: list[str], clean: set[int]) -> Iterator[Leak]:
+    """Search one folder of loose objects, except those whose content has its hash in `clean`."""
     for name in names:
-        id_, path = where[-2:] + name, f"{where}/{name}"
-        if id_ in clean:
-            continue
+        path = f"{where}/{name}"
         try:
             with FileIO(path) as file:
-                seen = encodings(zlib.decompress(file.readall()))
+                stored = file.readall()
+            seen = [] if hash(stored) in clean else encodings(stored + zlib.decompress(stored))
         except (OSError, zlib.error):
             yield from _in_file(folder, path)
             continue
         if seen:
             yield from _object_leaks(folder, Path(where).parents[1], seen)
         else:
-            clean.add(id_)
+            clean.add(hash(stored))
 
 
 def _in_packs(folder: Path, repo: Path) -> list[Leak]:
