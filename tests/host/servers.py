@@ -292,7 +292,8 @@ def rabbitmq_in(folder: Path) -> Server:
     epmd = Server(("epmd", "-port", str(names), "-address", ADDRESS), folder, "rabbitmq", names)
     options = {name: str(value) for name, value in environment.items()}
     command = (str(programs / "rabbitmq-server"),)
-    return Server(command, folder, "rabbitmq", port, options, before=epmd, patience=180)
+    started = "completed with"  # printed after the plugins, including the management API, have started
+    return Server(command, folder, "rabbitmq", port, options, before=epmd, patience=180, ready=started)
 
 
 def rabbitmq_backend(server: Server) -> Backend:
