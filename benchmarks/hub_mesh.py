@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.measure import ENVIRONMENT, PROJECT, BenchmarkError, environment_of
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.app.keys.first_keys import install_node_identity, run_genesis
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.mesh import Keys

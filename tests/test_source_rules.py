@@ -28,9 +28,9 @@ IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "
 MAY_WRITE: Mapping[str, str] = {
     "gitmesh.fsops": "every durable write",
     "gitmesh.app.backup.unpack": "copies from a backup, which gitmesh never reads again",
-    "gitmesh.app.demo_mesh": "the demo's own temporary folder",
-    "gitmesh.app.demo_postgres": "the demo's own temporary folder",
-    "gitmesh.app.demo_services": "the demo's own temporary folder",
+    "gitmesh.app.demo.mesh": "the demo's own temporary folder",
+    "gitmesh.app.demo.postgres": "the demo's own temporary folder",
+    "gitmesh.app.demo.services": "the demo's own temporary folder",
     "gitmesh.app.overview.write": "generated pages, which the next build replaces",
     "gitmesh.cli.output.job_summary": "the summary of a job, which GitHub's runner makes and reads",
     "gitmesh.host.backup.buckets": "sparse placeholders in the scratch folder",
@@ -45,7 +45,7 @@ WRITING_METHODS = frozenset({"write_text", "write_bytes", "symlink_to", "hardlin
 MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.vault.generate": "makes the mesh's secrets (C1)",
     "gitmesh.vault.sops": "makes the key of each file and the nonce of each value",
-    "gitmesh.host.pull.transfer_worker": "the passwords of a temporary rsync daemon",
+    "gitmesh.host.pull.transfers.worker": "the passwords of a temporary rsync daemon",
     "gitmesh.host.data.drivers.database": "the password of a temporary login that loads one dump",
     "gitmesh.fsops": "the name of a staged file",
     "gitmesh.host.adapters.postgres_session": "the salt of a password's verifier",

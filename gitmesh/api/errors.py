@@ -10,8 +10,8 @@ from gitmesh.api.results import (
     to_diagnostics,
 )
 from gitmesh.app import errors
+from gitmesh.app.checks.plan import UnresolvedCommitError
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.plan import UnresolvedCommitError
 from gitmesh.core.model.refusal import Refusal
 
 

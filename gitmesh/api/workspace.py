@@ -24,17 +24,17 @@ from gitmesh.api.results import (
     to_diagnostics,
     to_plan_step,
 )
-from gitmesh.app.bundled import assign_with_copy
-from gitmesh.app.status import read_status
+from gitmesh.app.checks.check import check_checkout
+from gitmesh.app.checks.plan import plan_checkout
+from gitmesh.app.edits.assign import AssignOptions
+from gitmesh.app.edits.assignment_edits import pin_provider, set_assignment_value, unassign_module
+from gitmesh.app.edits.move import move_assignment
+from gitmesh.app.edits.save_edits import MeshEdit, save_edit
+from gitmesh.app.images.bundled import assign_with_copy
+from gitmesh.app.status.query import read_status
 from gitmesh.app.workspace.arguments import assignment_target, require_assignment, validate_value
-from gitmesh.app.workspace.assign import AssignOptions
-from gitmesh.app.workspace.assignment_edits import pin_provider, set_assignment_value, unassign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.check import check_checkout
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
-from gitmesh.app.workspace.move import move_assignment
-from gitmesh.app.workspace.plan import plan_checkout
-from gitmesh.app.workspace.save_edits import MeshEdit, save_edit
 from gitmesh.report import plan as plan_report
 from gitmesh.report.overview import describe_cause
 

@@ -14,17 +14,17 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec import Struct, to_builtins
 
+from gitmesh.app.edits.save_edits import WriteLog, recording_writes
+from gitmesh.app.publish.last_edit import redoing, remember_edit, uncommitted_edit
 from gitmesh.app.workspace.checkout import open_settings
-from gitmesh.app.workspace.last_edit import redoing, remember_edit, uncommitted_edit
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.save_edits import WriteLog, recording_writes
 from gitmesh.cli.options import Command
 from gitmesh.cli.output.commit_hints import PAUSING, PROPOSING, SYNCING, is_proposing
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import exit_refused
 
 if TYPE_CHECKING:
-    from gitmesh.app.workspace.pull_requests import PushedBranch
+    from gitmesh.app.publish.pull_requests import PushedBranch
 
 _WAIT_MINUTES = 15
 _NAME = re.compile(r"[\w@.-]{1,80}")
@@ -59,7 +59,7 @@ class EditCommand(Struct, frozen=True):
         return log
 
     def run_and_publish(self, *, sync: bool, pr: bool) -> None:
-        from gitmesh.app.workspace.publish import affected_services
+        from gitmesh.app.publish.publish import affected_services
         from gitmesh.cli.output.published import awaiting_merge
         from gitmesh.cli.output.sync import sync_with_progress
 
@@ -85,7 +85,7 @@ class EditCommand(Struct, frozen=True):
 
     def _edit(self, clone: OperatorClone, *, pr: bool) -> tuple[set[str], dict[str, Any]]:
         """Make the edit on an up-to-date clone. Return its paths and the command's JSON output."""
-        from gitmesh.app.workspace.publish import check_separable, prepare_clone
+        from gitmesh.app.publish.publish import check_separable, prepare_clone
 
         last = uncommitted_edit(clone.folder, self.node_file)
         repeated = last if last and last.command == self._digest() else None
@@ -119,7 +119,7 @@ class EditCommand(Struct, frozen=True):
             sys.exit(0)
 
     def _publish(self, clone: OperatorClone, paths: set[str], *, sync: bool, pr: bool) -> PushedBranch | None:
-        from gitmesh.app.workspace.publish import CommitRefusedError, publish_edit
+        from gitmesh.app.publish.publish import CommitRefusedError, publish_edit
 
         # A branch may already have the edit, which then still awaits its merge.
         if not paths and not (sync and clone.unpushed()):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from gitmesh.app.nodes.access import HERE, Target
-from gitmesh.app.nodes.ssh import run_remote
+from gitmesh.app.remote.access import HERE, Target
+from gitmesh.app.remote.ssh import run_remote
 
 
 def forward_if_remote(target: Target, command: str, *options: str | None) -> None:

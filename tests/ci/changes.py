@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from gitmesh.app.ci.files import ci_files
+from gitmesh.app.ci_files.generate import ci_files
 from tests.world import ASSIGNMENTS, World, git
 
 _SHOP = """\

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.ci.files import ci_files
+from gitmesh.app.ci_files.generate import ci_files
 from tests.ci import changes
 from tests.forge.actions_runner import ActionsRunner
 from tests.forge.gitea_server import running_gitea, wait_for

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from gitmesh.app.ci.files import ci_files
+from gitmesh.app.ci_files.generate import ci_files
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.forge.base import DeployKey
 from gitmesh.forge.client import ApiClient, ForgeError, ForgeProblem

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.ci.files import render_template
+from gitmesh.app.ci_files.generate import render_template
 from tests.ci.changes import add_staging_service
 from tests.ci.launchers import write_wheel
 from tests.ci.test_workflows import Runner, run, tool

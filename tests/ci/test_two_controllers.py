@@ -28,7 +28,9 @@ WORKFLOW = ".github/workflows/deploy.yml"
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     """An undeployed mesh with the controller files that `init` writes."""
-    monkeypatch.setattr("gitmesh.app.ci.files.build_wheel", lambda: b"nothing is installed in these tests")
+    monkeypatch.setattr(
+        "gitmesh.app.ci_files.generate.build_wheel", lambda: b"nothing is installed in these tests"
+    )
     world = World.begin(tmp_path, int(time.time()), enrolled=("delphi",))
     assert init(tmp_path / "new", GITHUB).exit_code == 0
     for path in (MODULE, ASSIGNMENT, WORKFLOW):

@@ -18,7 +18,7 @@ from urllib.parse import quote_plus
 import pytest
 from ruamel.yaml import YAML
 
-from gitmesh.app.ci.files import TEMPLATES, ci_files
+from gitmesh.app.ci_files.generate import TEMPLATES, ci_files
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from tests.ci import changes
 from tests.ci.launchers import write_wheel

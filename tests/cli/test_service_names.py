@@ -13,7 +13,7 @@ from gitmesh.api import InvalidArgumentError, Workspace
 from gitmesh.app.backup.run import select_sets
 from gitmesh.app.errors import UsageError
 from gitmesh.app.names import matching_ids
-from gitmesh.app.nodes.access import names_service
+from gitmesh.app.remote.access import names_service
 from gitmesh.repo.yaml.document import read
 from tests.cli.mesh_setup import file_contents, gitmesh
 from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh

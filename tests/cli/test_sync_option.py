@@ -178,7 +178,7 @@ def test_repeating_continues_after_a_rejection(clone: Path, hook: str) -> None:
 
 def test_repeating_continues_after_ctrl_c(clone: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("gitmesh.app.workspace.publish.push_main", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("gitmesh.app.publish.publish.push_main", Mock(side_effect=KeyboardInterrupt))
         assert CliRunner().invoke(cli, f"{SET} --sync").exit_code
     run(f"{SET} --sync")
     assert GITEA in pushed(clone)

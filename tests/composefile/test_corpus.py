@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.checks.inherited_findings import downgrade_inherited
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.inherited_findings import downgrade_inherited
 from gitmesh.catalogue.lint import lint
 from gitmesh.composefile.analyse.docker_proxies import remove_docker_proxies
 from gitmesh.composefile.common.ledger import Disposition, Ledger

@@ -74,7 +74,7 @@ def test_deploy_signed_in_the_future_is_replaced(world: World) -> None:
 def test_future_timestamp_is_kept_for_older_nodes(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes of 0.1.0 never accept a time before the newest that they have seen."""
     monkeypatch.setattr(verify, "discard_future_times", keep_future_times)
-    monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.1.0")
+    monkeypatch.setattr("gitmesh.host.pull.reporting.node_documents.__version__", "0.1.0")
     push_web_name(world, "a.example.org")
     world.deploy(world.now + YEAR)
     world.round()
@@ -89,7 +89,7 @@ def test_future_timestamp_is_kept_for_older_nodes(world: World, monkeypatch: pyt
 def test_mesh_stuck_on_a_future_timestamp_recovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """The 0.1.0 controller signed with its own clock but remembered the newest time seen."""
     monkeypatch.setattr(verify, "discard_future_times", keep_future_times)
-    monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.1.0")
+    monkeypatch.setattr("gitmesh.host.pull.reporting.node_documents.__version__", "0.1.0")
     push_web_name(world, "a.example.org")
     world.deploy(world.now + YEAR)
     world.round()

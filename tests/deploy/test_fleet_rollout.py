@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.keys.controller import unfinished_rollouts
-from gitmesh.app.workspace.check import check_checkout
 from gitmesh.app.workspace.checkout import open_mesh
 from tests.deploy.fleet import add_module, create_fleet, running_processes
 from tests.world import git

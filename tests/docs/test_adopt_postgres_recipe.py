@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.base import Backend
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession

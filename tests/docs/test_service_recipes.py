@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from jsonschema import validate
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.trust.secret import Secret
 from tests.docs.test_trust_recipes import ALL_RESTORED, CHANGE, RECIPE_TESTS, VAULT

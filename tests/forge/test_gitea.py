@@ -10,10 +10,10 @@ from unittest.mock import patch
 
 import pytest
 
-from gitmesh.app.nodes.access import Route
-from gitmesh.app.nodes.controller_access import rehearsal_step
+from gitmesh.app.publish.publish import publish_edit
+from gitmesh.app.remote.access import Route
+from gitmesh.app.roles.controller_access import rehearsal_step
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import publish_edit
 from gitmesh.forge.base import DeployKey, Forge
 from gitmesh.forge.client import ApiClient, ForgeError, ForgeProblem
 from gitmesh.forge.connect import detect_kind, open_forge

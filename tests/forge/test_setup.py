@@ -18,9 +18,10 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.app.ci import files as ci_files
-from gitmesh.app.forge_setup import history, run
-from gitmesh.app.nodes import access
+from gitmesh.app.ci_files import generate as ci_files
+from gitmesh.app.forge_setup import run
+from gitmesh.app.remote import access
+from gitmesh.app.roles import history
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli

@@ -14,7 +14,7 @@ import pytest
 from click.testing import Result
 
 from gitmesh.app.keys.first_keys import ROOT_KEY
-from gitmesh.app.nodes.waker import START_DEPLOY, Waker
+from gitmesh.app.remote.waker import START_DEPLOY, Waker
 from gitmesh.deploy.standby import CI, ROLE_VARIABLE, STANDBY
 from gitmesh.trust.documents import MOVED_REF
 from tests.ci.changes import add_staging_service
@@ -48,7 +48,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     ssh.chmod(0o755)
     monkeypatch.setenv("PATH", f"{ssh.parent}:{os.environ['PATH']}")
     monkeypatch.setattr("gitmesh.forge.connect.find_token", lambda *_: TOKEN)
-    monkeypatch.setattr("gitmesh.app.ci.files.build_wheel", lambda: b"no job runs in these tests")
+    monkeypatch.setattr("gitmesh.app.ci_files.generate.build_wheel", lambda: b"no job runs in these tests")
     monkeypatch.setattr("gitmesh.app.forge_setup.mesh_files.find_host_keys", lambda _: [HOST_KEY])
     return world
 
@@ -152,7 +152,7 @@ def test_one_run_drives_the_switch_despite_an_unreachable_node(
 def test_sync_names_a_pull_request_only_while_it_is_open(
     site: World, mock: MockForge, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gitmesh.app.nodes.poller.Poller.elapsed", 60)  # read the status only once
+    monkeypatch.setattr("gitmesh.app.waiting.poller.Poller.elapsed", 60)  # read the status only once
     mock.write("POST", "/orgs/acme/repos", {"name": "mesh"})
     declare_forge(site, mock)
     start(site, "delphi")
@@ -212,7 +212,7 @@ def test_older_node_proves_its_access_by_reading_origin(
     site: World, mock: MockForge, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """0.3.0 does not write to the new mailbox while the new origin has no deployment."""
-    monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.3.0")
+    monkeypatch.setattr("gitmesh.host.pull.reporting.node_documents.__version__", "0.3.0")
     monkeypatch.setattr("gitmesh.host.pull.follow_remotes.send", lambda *_, **__: None)
     site.edit("mesh.yaml", ["gitmesh"], "0.3.0")
     start(site, "delphi")

@@ -12,7 +12,7 @@ from typing import Generic, Protocol
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.demo_postgres import PostgresServer
+from gitmesh.app.demo.postgres import PostgresServer
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import Adapter, Backend, Consumer, Credential, login_of, require_credential
 from gitmesh.host.adapters.postgres import Postgres

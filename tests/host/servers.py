@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.base import Backend
 from gitmesh.host.adapters.mariadb_session import password_hash
 from gitmesh.host.adapters.rabbitmq import password_hash_fields

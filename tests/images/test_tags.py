@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.image_updates import bundled_images
+from gitmesh.app.images.updates import bundled_images
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.model.image_versions import is_downgrade
 from gitmesh.images.tags import major_numbers, newest

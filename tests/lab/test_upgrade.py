@@ -21,7 +21,7 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.nodes.own_wheel import build_wheel
-from gitmesh.app.nodes.start_steps import hook_steps
+from gitmesh.app.roles.start_steps import hook_steps
 from gitmesh.assets import asset
 from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
 from tests.forge.gitea_server import wait_for

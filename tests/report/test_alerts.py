@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.host.pull.metrics import write_metrics
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
+from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.trust.documents import ReportedPause
 from tests.real import PROJECT, require
 

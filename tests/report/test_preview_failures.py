@@ -2,8 +2,8 @@
 
 import pytest
 
-from gitmesh.app.nodes.await_deployment import Outcome
-from gitmesh.app.nodes.sync_rounds import Goal, Round, _relevant_causes
+from gitmesh.app.waiting.await_deployment import Outcome
+from gitmesh.app.waiting.sync_rounds import Goal, Round, _relevant_causes
 from gitmesh.cli.output import sync
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.report.notices import problems_in

@@ -134,4 +134,4 @@ def test_no_other_module_makes_a_secret() -> None:
         if _imports(file) & {"secrets", "random", "uuid"}
     }
     # A transfer's temporary rsync password is the one exception to this rule; see ARCHITECTURE.md.
-    assert makers - OTHER_RANDOMNESS.keys() == {"vault/generate.py", "host/pull/transfer_worker.py"}
+    assert makers - OTHER_RANDOMNESS.keys() == {"vault/generate.py", "host/pull/transfers/worker.py"}

@@ -13,7 +13,7 @@ from gitmesh.host.providers import backends, observation
 from gitmesh.host.pull import hub_glance
 from gitmesh.host.pull.glance import GLANCE_FILE, glance
 from gitmesh.host.pull.pull_result import PullResult
-from gitmesh.host.pull.summaries import MAX_REPORTED, summarise_report
+from gitmesh.host.pull.reporting.summaries import MAX_REPORTED, summarise_report
 from gitmesh.trust import parts
 from gitmesh.trust.documents import ApplyFailure, Report, ReportedWait
 from gitmesh.trust.secret import Secret

@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.host.providers import provision
 from gitmesh.host.providers.peer_reports import PeerReports
-from gitmesh.host.pull import node_documents, summaries
+from gitmesh.host.pull.reporting import node_documents, summaries
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Report
 from tests.host.fake_adapter import FakeServer

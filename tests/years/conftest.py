@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from tests.in_process_git import in_process_git
 from tests.real import require

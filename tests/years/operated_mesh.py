@@ -19,8 +19,8 @@ import pygit2
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
-from gitmesh.app.nodes.access import Route
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
+from gitmesh.app.remote.access import Route
 from gitmesh.cli.main import cli
 from gitmesh.core.data.command_guard import GUARDED
 from gitmesh.core.model.transfer import Transfer
@@ -96,8 +96,8 @@ class OperatedMesh:
             patch.chdir(where or self.world.mesh)
             patch.setattr("time.time", lambda: float(self.world.now))
             # The fake ssh addresses nodes by name.
-            patch.setattr("gitmesh.app.nodes.access.route_to", lambda node, _: Route(node))
-            patch.setattr("gitmesh.app.nodes.access.route_in", lambda _, node: Route(node))
+            patch.setattr("gitmesh.app.remote.access.route_to", lambda node, _: Route(node))
+            patch.setattr("gitmesh.app.remote.access.route_in", lambda _, node: Route(node))
             result = CliRunner().invoke(cli, arguments)
         self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{result.output}")
         if result.exit_code not in expect:

@@ -19,7 +19,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.node.installation import read_installation

@@ -19,7 +19,7 @@ import pytest
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from gitmesh.app.demo_postgres import PostgresServer
+from gitmesh.app.demo.postgres import PostgresServer
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import BackendDownError, RejectedError
 from gitmesh.host.adapters.postgres_session import PostgresSession

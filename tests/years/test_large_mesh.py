@@ -20,7 +20,7 @@ import pytest
 
 from benchmarks.hub_mesh import HUB, SUPERUSER, HubMesh, run_isolated
 from benchmarks.measure import PROJECT
-from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.host.adapters.http_api import request_json
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.pull.glance import glance

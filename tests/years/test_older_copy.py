@@ -13,7 +13,7 @@ import pytest
 from gitmesh import __version__
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.markers import folder_of
-from gitmesh.host.pull.boot import boot
+from gitmesh.host.operate.boot import boot
 from gitmesh.host.pull.glance import glance
 from gitmesh.host.runtimes import start_guard
 from tests.world import DAY, git

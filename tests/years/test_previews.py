@@ -15,7 +15,9 @@ PREVIEW = "stage-pr-1@athens"
 
 @pytest.fixture
 def staged(lived: Year, monkeypatch: pytest.MonkeyPatch) -> Year:
-    monkeypatch.setattr("gitmesh.app.previews.pin_preview_images", lambda *_: {"app": f"2@sha256:{'2' * 64}"})
+    monkeypatch.setattr(
+        "gitmesh.app.services.previews.pin_preview_images", lambda *_: {"app": f"2@sha256:{'2' * 64}"}
+    )
     lived.world.write("assignments/sparta/postgres.yaml", "shared: true\n")
     lived.world.write("assignments/athens/stage.yaml", "module: notes\nenvironment: staging\n")
     lived.house.merge("Add staging")

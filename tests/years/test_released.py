@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from gitmesh.app.adopt.matching import is_imported_module
 from gitmesh.app.adopt.server import containers_to_stop, database_containers, replaced_redis, source_entries
+from gitmesh.app.edits.assignment_draft import AssignmentDraft
+from gitmesh.app.edits.file_headings import add_assignment_headings
+from gitmesh.app.edits.save_edits import AS_SECRET, edit_errors
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import parse_value
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.file_headings import add_assignment_headings
-from gitmesh.app.workspace.save_edits import AS_SECRET, edit_errors
 from gitmesh.composefile.secrets.collect import holds_password
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.inspect_output import RunningContainer

@@ -20,7 +20,7 @@ from gitmesh.app.adopt.guards import (
 )
 from gitmesh.app.adopt.server import database_containers, replaced_redis, unnamed_servers
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
-from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD

@@ -28,9 +28,9 @@ from gitmesh.app.adopt.summary import (
     next_steps,
     ordered_takeover_command,
 )
+from gitmesh.app.edits.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.app.workspace.shipped import STARTER_APPLICATIONS, shipped_files
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.mesh import Json

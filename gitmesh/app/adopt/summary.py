@@ -9,7 +9,7 @@ from pathlib import Path
 from gitmesh.app.adopt.assignments import awaited_databases
 from gitmesh.app.adopt.draft import draft_options
 from gitmesh.app.adopt.matching import STOPPED_REASON
-from gitmesh.app.nodes.access import with_route
+from gitmesh.app.remote.access import with_route
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.adopt.recognize import UnrecognizedContainer

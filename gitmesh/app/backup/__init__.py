@@ -1,1 +1,1 @@
-"""Enable backups, take restore points on request, and list them."""
+"""Enable backups, take and list restore points, and restore data."""

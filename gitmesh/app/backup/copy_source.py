@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from gitmesh.app.edits.assignment_draft import open_assignment
+from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.assignment_draft import open_assignment
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import Changes
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code

@@ -12,17 +12,17 @@ from msgspec import Struct
 from gitmesh.app.backup.probe import NO_CREDENTIAL
 from gitmesh.app.backup.storage import AskSecret, check_sftp_path, find_host_key, read_credential
 from gitmesh.app.backup.storage_check import check_storage
+from gitmesh.app.edits.save_edits import edit_errors, exposed_input_warnings, write_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.await_deployment import Outcome, await_deployment
-from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.sync_rounds import Goal, Round
+from gitmesh.app.publish.publish import push_or_propose
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
+from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import push_or_propose
-from gitmesh.app.workspace.save_edits import edit_errors, exposed_input_warnings, write_changes
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json

@@ -26,9 +26,9 @@ from gitmesh.app.backup.run import select_sets
 from gitmesh.app.backup.select_point import select_point
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids, only_match
-from gitmesh.app.nodes import access
-from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.ssh import check_login, gitmesh_words, root_command
+from gitmesh.app.remote import access
+from gitmesh.app.remote.ssh import check_login, gitmesh_words, root_command
+from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.ids import node_of
 from gitmesh.fsops import RootDir
@@ -40,10 +40,10 @@ from gitmesh.host.fill.redact import without_secrets
 from gitmesh.host.node.home import BACKUP_CACHE
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.isolation import confine_network
-from gitmesh.host.pull.application_backup import ApplicationBackup
-from gitmesh.host.pull.backup_worker import BackupWorker
+from gitmesh.host.pull.backups.application_backup import ApplicationBackup
+from gitmesh.host.pull.backups.backup_worker import BackupWorker
+from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.removed_backup import RemovedBackup
 from gitmesh.report.backups import backups_of
 from gitmesh.report.wording import in_utc
 

@@ -25,7 +25,7 @@ from urllib3.exceptions import HTTPError, MaxRetryError
 
 from gitmesh import fsops
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import missing_ssh_errors
+from gitmesh.app.remote.access import missing_ssh_errors
 from gitmesh.host.backup.restic import (
     MEMORY,
     BackupCause,

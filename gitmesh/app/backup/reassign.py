@@ -5,13 +5,14 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.backup.removed import UNLISTED_HINT, find_removed
+from gitmesh.app.backup.removed import find_removed
+from gitmesh.app.edits.allowances import clear_spent_allowances
+from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids
-from gitmesh.app.workspace.allowances import clear_spent_allowances
+from gitmesh.app.status.removed_backups import UNLISTED_HINT
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import Changes, edit_errors
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of

@@ -5,23 +5,10 @@ from __future__ import annotations
 from gitmesh.app.backup.run import select_sets
 from gitmesh.app.errors import UsageError
 from gitmesh.app.names import candidates_hint, matching_ids, only_match
+from gitmesh.app.status.removed_backups import UNLISTED_HINT, matching_removed
 from gitmesh.core.model.backup import BackupStatus
 from gitmesh.report.backups import RemovedApplication, backups_of, removed_applications
 from gitmesh.report.status import MeshStatus
-
-UNLISTED_HINT = (
-    "removed applications are listed once the vault's node has reported them, "
-    "with `gitmesh: 0.4.0` or later in mesh.yaml"
-)
-
-
-def matching_removed(status: MeshStatus, name: str | None) -> dict[str, RemovedApplication]:
-    """Return the removed applications of a module, assignment or identity `name`, or all, by identity."""
-    return {
-        each.identity: each
-        for each in removed_applications(status)
-        if name is None or name == each.identity or matching_ids(name, [each.assignment])
-    }
 
 
 def find_removed(status: MeshStatus, name: str) -> RemovedApplication | None:

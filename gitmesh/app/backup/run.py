@@ -10,10 +10,10 @@ from pathlib import Path
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.names import select_ids
-from gitmesh.app.nodes import access
-from gitmesh.app.nodes.access import Route
-from gitmesh.app.nodes.ssh import gitmesh_words, run_showing_errors
-from gitmesh.app.nodes.waker import START_NEW_PULL
+from gitmesh.app.remote import access
+from gitmesh.app.remote.access import Route
+from gitmesh.app.remote.ssh import gitmesh_words, run_showing_errors
+from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
@@ -21,9 +21,9 @@ from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.programs import ContainerError, has_systemd, run
-from gitmesh.host.pull.backup_worker import BackupWorker
+from gitmesh.host.pull.backups.backup_worker import BackupWorker
+from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.removed_backup import RemovedBackup
 from gitmesh.report.backups import describe_progress
 
 
@@ -43,7 +43,7 @@ def routes_for(
     """Return the routes to the nodes that back up `name`. On a node outside a clone, that is this node."""
     if on or root != Path("/") or (access.this_node(root) and repo is None and not access.in_a_clone()):
         return [Route(on or access.HERE)]
-    from gitmesh.app.nodes.mesh_status import collect_status
+    from gitmesh.app.status.mesh_status import collect_status
 
     nodes = {
         each: node.node for node in collect_status(repo, credentials).nodes for each in node.backups.sets

@@ -13,7 +13,7 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.hand import read_secret_file
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import missing_ssh_errors
+from gitmesh.app.remote.access import missing_ssh_errors
 from gitmesh.assets import asset
 from gitmesh.host.backup.restic import sftp_address, storage_host
 from gitmesh.trust.secret import Secret

@@ -14,8 +14,8 @@ from msgspec import Struct
 from gitmesh.app.backup.probe import probe_storage
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import Route, route_in
-from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
+from gitmesh.app.remote.access import Route, route_in
+from gitmesh.app.remote.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.orphans import is_trusted
 from gitmesh.core.model.backup import BackupSettings

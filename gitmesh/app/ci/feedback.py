@@ -12,7 +12,7 @@ from gitmesh.app.ci.plan_comment import relay_check_output
 from gitmesh.app.ci.status_token import open_status_forge
 from gitmesh.app.keys.controller import run_deploy
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.mesh_status import collect_node_statuses
+from gitmesh.app.status.mesh_status import collect_node_statuses
 from gitmesh.deploy.publish import fetch_main
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.deploy.run import Controller, DeployResult

@@ -11,10 +11,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.ci import STATUS_TOKEN_VARIABLE
+from gitmesh.app.edits.save_edits import MeshEdit, edit_errors
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.model.controller_job import is_deploy
 from gitmesh.core.model.reference import with_placeholders
 from gitmesh.forge.base import Forge

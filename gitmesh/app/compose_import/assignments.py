@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
+from gitmesh.app.checks.git_hints import with_history
 from gitmesh.app.compose_import.drafting import supplied_secrets
+from gitmesh.app.edits.assignment_draft import AssignmentDraft, pin_current_providers, set_default_names
+from gitmesh.app.edits.file_headings import add_assignment_headings
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft, pin_current_providers, set_default_names
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.file_headings import add_assignment_headings
-from gitmesh.app.workspace.git_hints import with_history
 from gitmesh.composefile.common.ledger import Disposition, ImportAnswer, Ledger
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.emit.module import ModuleDraft

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from gitmesh.app.compose_import.result import NothingImportedError
+from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.composefile.common.ledger import Disposition, Topic
 from gitmesh.composefile.common.previous_import import section
 from gitmesh.composefile.common.services import container_names, image_of

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from gitmesh.app.checks.git_hints import gitignore_warnings
 from gitmesh.app.compose_import.assignments import (
     assign_to_node,
     compare_with_assignments,
@@ -16,11 +17,10 @@ from gitmesh.app.compose_import.assignments import (
 from gitmesh.app.compose_import.drafting import draft_for_mesh, existing_module_files, module_changes
 from gitmesh.app.compose_import.inputs import input_files, load_project, note_unread_files
 from gitmesh.app.compose_import.result import ImportResult, no_services_error
+from gitmesh.app.edits.save_edits import exposed_input_warnings, write_changes
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.git_hints import gitignore_warnings
-from gitmesh.app.workspace.save_edits import exposed_input_warnings, write_changes
 from gitmesh.app.workspace.shipped import unused_starter_files
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.common.words import to_module_name

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from gitmesh.app.ci.files import CiFiles
+from gitmesh.app.ci_files.generate import CiFiles
+from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError
 from gitmesh.app.forge_setup.ssh_access import find_host_keys
+from gitmesh.app.publish.publish import PushFailedError, push_or_propose
+from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import PushFailedError, push_or_propose
-from gitmesh.app.workspace.pull_requests import PushedBranch
-from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.deploy.standby import ROLE_VARIABLE
 from gitmesh.forge.base import Forge
 from gitmesh.fsops import RootDir

@@ -10,8 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.keys.approvals import invalid_deploy_error
+from gitmesh.app.keys.deploy_keys import NeededKeys, needed_keys
 from gitmesh.app.keys.first_keys import ROOT_FILE
-from gitmesh.app.nodes.deploy_keys import NeededKeys, needed_keys
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.origin import open_origin

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from gitmesh.app.ci.files import render_template
-from gitmesh.app.previews import serving_image
+from gitmesh.app.ci_files.generate import render_template
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.image_overrides import serving_image
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import PRODUCTION, Mesh, Module
 from gitmesh.core.model.preview import PreviewCi

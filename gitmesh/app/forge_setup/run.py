@@ -10,9 +10,8 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from gitmesh.app.ci.files import CiFiles, ci_files
+from gitmesh.app.ci_files.generate import CiFiles, ci_files
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.forge_setup.history import History
 from gitmesh.app.forge_setup.mesh_files import (
     COMMIT_TITLE,
     cancel_hint,
@@ -35,9 +34,10 @@ from gitmesh.app.forge_setup.ssh_access import (
     read_public_key,
 )
 from gitmesh.app.forge_setup.switch_goal import SwitchStage
-from gitmesh.app.nodes.await_deployment import await_deployment
-from gitmesh.app.nodes.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
-from gitmesh.app.nodes.mesh_status import status_reader
+from gitmesh.app.keys.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
+from gitmesh.app.roles.history import History
+from gitmesh.app.status.mesh_status import status_reader
+from gitmesh.app.waiting.await_deployment import await_deployment
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import clone_origin_url, git_output, has_uncommitted
 from gitmesh.app.workspace.mesh_forge import reviewed_forge, self_hosting_warning

@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import SplitResult, urlsplit
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.access import missing_ssh_errors
+from gitmesh.app.remote.access import missing_ssh_errors
 from gitmesh.forge.base import DeployKey, Forge, ForgeChange
 from gitmesh.forge.settings import plan_keys
 from gitmesh.trust.keys import SigningKey

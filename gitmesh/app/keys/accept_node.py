@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
@@ -12,7 +13,6 @@ from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import operator_access, scratch_repo
-from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.mesh import Keys, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file
 from gitmesh.repo.git.transport import ResourceLimits, fetch

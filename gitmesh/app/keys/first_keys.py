@@ -9,11 +9,11 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from gitmesh import fsops
+from gitmesh.app.checks.trust_roots import removed_roots
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error
 from gitmesh.app.keys.key_file import read_key_text
 from gitmesh.app.keys.next_root import load_signer
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.trust_roots import removed_roots
 from gitmesh.core.model.mesh import Keys, Mesh
 from gitmesh.core.resolve.seats import assign_seats
 from gitmesh.host.node.home import ETC, DamagedStateError

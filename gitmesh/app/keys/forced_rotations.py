@@ -7,11 +7,11 @@ from collections.abc import Callable, Collection, Iterator
 
 from msgspec import Struct, field
 
+from gitmesh.app.checks.trust_roots import verified_roots
+from gitmesh.app.edits.request_edits import request_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.origin import open_origin
-from gitmesh.app.workspace.request_edits import request_changes
-from gitmesh.app.workspace.trust_roots import verified_roots
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh

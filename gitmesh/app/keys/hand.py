@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO
 
+from gitmesh.app.edits.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
 from gitmesh.app.keys.certificate import prepare_certificate
 from gitmesh.app.keys.dns_credentials import DnsCredentialsError, is_dns_credentials, prepare_dns_credentials
 from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.arguments import require_assignment
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
 from gitmesh.catalogue.bundled import module_path, release_files
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
 from gitmesh.core.declare.declarations import build_declarations

@@ -9,13 +9,13 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.checks.trust_roots import check_root_is_newest, verified_roots
+from gitmesh.app.edits.save_edits import Changes, write_changes
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.exposure_warnings import key_removal_warnings
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.origin import fetch_origin_state
-from gitmesh.app.workspace.save_edits import Changes, write_changes
-from gitmesh.app.workspace.trust_roots import check_root_is_newest, verified_roots
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.blockers import SET_VAULT_COMMAND, describe_lost_vault
 from gitmesh.repo.git.transport import RepoError

@@ -10,10 +10,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import fsops
+from gitmesh.app.edits.save_edits import edit_errors, write_changes
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import edit_errors, write_changes
 from gitmesh.core.declare.declarations import build_remotes_spec
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json, Keys, Node

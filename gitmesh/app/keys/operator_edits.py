@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.edits.request_edits import request_changes
 from gitmesh.app.errors import UsageError, did_you_mean
 from gitmesh.app.keys.forced_rotations import (
     manual_steps,
@@ -19,7 +20,6 @@ from gitmesh.app.keys.forced_rotations import (
 from gitmesh.app.keys.key_file import check_no_private_keys, read_public_key
 from gitmesh.app.keys.next_root import RootEdit, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.repo.git.transport import without_credentials
 from gitmesh.trust.documents import Recovery, Role, Root
 from gitmesh.trust.keys import InvalidKeyError, is_age_recipient

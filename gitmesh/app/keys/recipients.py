@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from gitmesh.app.checks.trust_roots import check_root_is_newest, newest_verified_root
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.next_root import RootChain, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import versions_since
-from gitmesh.app.workspace.trust_roots import check_root_is_newest, newest_verified_root
 from gitmesh.core.model.mesh import REVOKED_STATES
 from gitmesh.deploy.blockers import SET_VAULT_COMMAND
 from gitmesh.repo.yaml import document

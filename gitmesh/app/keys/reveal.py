@@ -5,15 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 from gitmesh import fsops
+from gitmesh.app.checks.trust_roots import newest_verified_root
+from gitmesh.app.edits.request_edits import request_changes
+from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.recipients import check_key_not_removed, load_current_roots
 from gitmesh.app.names import matching_ids, only_match, select_id
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import mailbox_url
 from gitmesh.app.workspace.origin import fetch_files, operator_access
-from gitmesh.app.workspace.request_edits import request_changes
-from gitmesh.app.workspace.save_edits import MeshEdit
-from gitmesh.app.workspace.trust_roots import newest_verified_root
 from gitmesh.trust import canonical
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError

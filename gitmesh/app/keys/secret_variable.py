@@ -8,11 +8,11 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.workspace.arguments import check_setting_key, require_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json

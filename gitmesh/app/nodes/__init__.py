@@ -1,1 +1,1 @@
-"""Set up, reach and inspect nodes: through their reports, over SSH, or on the machine itself."""
+"""Make a machine a node, and manage the node until it leaves the mesh."""

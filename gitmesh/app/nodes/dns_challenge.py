@@ -18,7 +18,7 @@ from gitmesh.app.keys.dns_credentials import (
     prepare_dns_credentials,
 )
 from gitmesh.app.keys.hand import read_secret_file
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.wireguard import PRIVATE_NETWORKS
 from gitmesh.trust.secret import Secret

@@ -13,10 +13,10 @@ from msgspec import Struct
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.nodes.ssh import run_as_root
+from gitmesh.app.remote.access import HERE, Route
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.remote.ssh import run_as_root
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.core.model.format_versions import release_numbers
 from gitmesh.host.node.home import HOME

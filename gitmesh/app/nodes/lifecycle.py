@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from gitmesh.app.edits.save_edits import MeshEdit, write_changes
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.exposure_warnings import is_former_node
 from gitmesh.app.keys.first_keys import first_root_digest
@@ -14,22 +15,21 @@ from gitmesh.app.keys.forced_rotations import Exposure, manual_steps, received_b
 from gitmesh.app.keys.next_root import cancel_vault_move
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import local_assignment, node_errors
 from gitmesh.app.nodes.install import Survey, upgrade_host
 from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
-from gitmesh.app.nodes.shell_steps import StepCallback
 from gitmesh.app.nodes.this_machine import needs_root_error
-from gitmesh.app.nodes.waker import START_NEW_PULL
+from gitmesh.app.remote.access import local_assignment, node_errors
+from gitmesh.app.remote.shell_steps import StepCallback
+from gitmesh.app.remote.waker import START_NEW_PULL
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit, write_changes
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.installation import NotEnrolledError, read_installation
 from gitmesh.host.node.pause import pause_assignment, pause_here, resume_here
 from gitmesh.host.node.programs import ContainerError, has_systemd, run
-from gitmesh.host.pull.restart import resume as resume_assignment
+from gitmesh.host.operate.restart import resume as resume_assignment
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.repo.load.nodes import parse_time
 from gitmesh.trust.documents import ReportedPause

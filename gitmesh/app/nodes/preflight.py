@@ -17,7 +17,6 @@ from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.dns_credentials import LEGO
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
-from gitmesh.app.nodes.access import HERE, ssh_settings
 from gitmesh.app.nodes.dns_challenge import (
     DNS_CHALLENGE_GUIDE,
     DnsAccount,
@@ -27,7 +26,8 @@ from gitmesh.app.nodes.dns_challenge import (
 from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
 from gitmesh.app.nodes.proxy_setup import GUIDE
 from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
-from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
+from gitmesh.app.publish.add_commit import is_in_sync_with_origin
+from gitmesh.app.remote.access import HERE, ssh_settings
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_loopback
 from gitmesh.core.model.isolation import Isolation

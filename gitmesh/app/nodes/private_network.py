@@ -7,8 +7,8 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.access import HERE, Route, ssh_settings
-from gitmesh.app.nodes.ssh import run_as_root
+from gitmesh.app.remote.access import HERE, Route, ssh_settings
+from gitmesh.app.remote.ssh import run_as_root
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.wireguard import endpoint_at, free_address, free_network, network_of, port_of

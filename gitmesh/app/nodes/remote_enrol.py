@@ -10,18 +10,18 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from gitmesh.app.edits.save_edits import edit_errors, write_changes
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import Survey, install_if_missing, parse_facts
 from gitmesh.app.nodes.preflight import IPV6_SURVEY, should_enable_ipv6
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
-from gitmesh.app.nodes.ssh import run_as_root, run_showing_errors
+from gitmesh.app.remote.access import HERE, Route
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
+from gitmesh.app.remote.ssh import run_as_root, run_showing_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
-from gitmesh.app.workspace.save_edits import edit_errors, write_changes
 from gitmesh.core.model.format_keys import KeyGate, KeyScope
 from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.forced_rotations import Exposure, received_by_node, request_rotations
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.ids import node_of
 
 

@@ -12,10 +12,10 @@ from contextlib import suppress
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.dns_challenge import rebind_hint
 from gitmesh.app.nodes.proxy_setup import edge_url
-from gitmesh.app.nodes.ssh import NO_PROMPTS, gitmesh_words, run_as_root
+from gitmesh.app.remote.access import HERE, Route
+from gitmesh.app.remote.ssh import NO_PROMPTS, gitmesh_words, run_as_root
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, PROBE_HEADER, PROBE_OK
 from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.ids import node_of

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes.access import in_a_clone
+from gitmesh.app.remote.access import in_a_clone
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
@@ -53,9 +53,9 @@ def _now() -> int:
 
 def work_on_transfer(root: Path, id_: str, log: Callable[[str], None]) -> None:
     """Work on one of this node's data transfers until it has an outcome. Raises `CommandError`."""
-    from gitmesh.app.nodes.access import node_errors
+    from gitmesh.app.remote.access import node_errors
     from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.pull.transfer_worker import run_worker
+    from gitmesh.host.pull.transfers.worker import run_worker
 
     with node_errors("pull"):
         run_worker(read_installation(root), id_, log)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import Route
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.remote.access import Route
+from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.host.node.firewall import UFW_ALLOW_DNS, Traffic, ufw_allow
 from gitmesh.host.node.wireguard import INTERFACE
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.app.nodes.mesh_status import PublishedMesh, fetch_with_reports, status_of
-from gitmesh.app.nodes.pinned_tags import with_pinned_tags
-from gitmesh.app.status import status_errors
+from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, status_of
+from gitmesh.app.status.pinned_tags import with_pinned_tags
+from gitmesh.app.status.query import status_errors
 from gitmesh.app.workspace.origin import open_origin
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh

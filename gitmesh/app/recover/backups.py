@@ -13,7 +13,7 @@ from msgspec import Struct
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.backups import password_ids

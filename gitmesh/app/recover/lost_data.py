@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 
 from msgspec import Struct
 
-from gitmesh.app.workspace.assignment_draft import open_assignment
+from gitmesh.app.edits.assignment_draft import open_assignment
+from gitmesh.app.edits.move import move_assignment
+from gitmesh.app.edits.restore_request import data_nodes, next_request, put_restore_request, saved_data
+from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.move import move_assignment
-from gitmesh.app.workspace.restore_request import data_nodes, next_request, put_restore_request, saved_data
-from gitmesh.app.workspace.save_edits import Changes
 from gitmesh.core.model.backup import Point
 from gitmesh.core.resolve.backups import is_application, is_dumped
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 from gitmesh import __version__, fsops
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
-from gitmesh.app.nodes.access import HERE
+from gitmesh.app.nodes.argument_formats import check_formats
 from gitmesh.app.nodes.install import (
     Obstacle,
     Survey,
@@ -29,13 +29,13 @@ from gitmesh.app.nodes.preflight import (
     ssh_address,
     survey_first_node,
 )
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
-from gitmesh.app.recover.old_nodes import is_gone
 from gitmesh.app.recover.point_choice import FallbackConsent, choose_point
-from gitmesh.app.recover.roles import CONTROLLER, GIT
-from gitmesh.app.start import check_formats
+from gitmesh.app.remote.access import HERE
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.roles.old_nodes import is_gone
+from gitmesh.app.roles.seats import CONTROLLER, GIT
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import chain
 
+from gitmesh.app.edits.restore_request import request_history, saved_data
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.restore_request import request_history, saved_data
 from gitmesh.core.model.backup import Point
 from gitmesh.report.wording import in_utc
 

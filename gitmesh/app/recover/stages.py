@@ -9,21 +9,23 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import fsops
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import warn
-from gitmesh.app.nodes import start_steps
-from gitmesh.app.nodes.await_restore import await_restore
-from gitmesh.app.nodes.controller_access import generate_forge_keys
-from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.remote_enrol import enrol_on
-from gitmesh.app.nodes.remote_genesis import generate_remote_keys
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.publish.publish import push_main
+from gitmesh.app.publish.pull_requests import propose_commits
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
-from gitmesh.app.recover.old_nodes import find_node, reconnect_script
 from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan
-from gitmesh.app.recover.roles import (
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.roles import start_steps
+from gitmesh.app.roles.controller_access import generate_forge_keys
+from gitmesh.app.roles.old_nodes import find_node, reconnect_script
+from gitmesh.app.roles.remote_genesis import generate_remote_keys
+from gitmesh.app.roles.seats import (
     CONTROLLER,
     GIT,
     find_holder,
@@ -32,12 +34,10 @@ from gitmesh.app.recover.roles import (
     take_seat,
     with_role_keys,
 )
+from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import push_main
-from gitmesh.app.workspace.pull_requests import propose_commits
-from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.remotes import KeyRole
 from gitmesh.core.model.wireguard import endpoint_at, port_of

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import StrEnum
 
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
+from gitmesh.app.publish.publish import publish_edit
+from gitmesh.app.publish.pull_requests import find_proposal
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import publish_edit
-from gitmesh.app.workspace.pull_requests import find_proposal
-from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.trust.succession import PENDING_ROOT_PATH
 
 _WRITING = "gitmesh.removal"

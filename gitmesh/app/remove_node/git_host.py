@@ -8,14 +8,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gitmesh.app.forge_setup.history import History
-from gitmesh.app.nodes import start_steps
-from gitmesh.app.nodes.access import HERE, route_in, ssh_settings
 from gitmesh.app.nodes.preflight import FirstMachine
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.recover.old_nodes import reconnect_script
-from gitmesh.app.recover.roles import GIT, VAULT, find_holder
+from gitmesh.app.remote.access import HERE, route_in, ssh_settings
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.roles import start_steps
+from gitmesh.app.roles.history import History
+from gitmesh.app.roles.old_nodes import reconnect_script
+from gitmesh.app.roles.seats import GIT, VAULT, find_holder
 from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo

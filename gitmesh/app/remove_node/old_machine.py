@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import HERE, route_in, ssh_settings
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.nodes.ssh import SshError
-from gitmesh.app.recover.old_nodes import find_node
-from gitmesh.app.recover.roles import CONTROLLER, VAULT
+from gitmesh.app.remote.access import HERE, route_in, ssh_settings
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.remote.ssh import SshError
 from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.roles.old_nodes import find_node
+from gitmesh.app.roles.seats import CONTROLLER, VAULT
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.host.node.installation import CONTROLLER_KEY, NODE_FILE
 from gitmesh.vault.paths import KEYS

@@ -6,17 +6,17 @@ from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
+from gitmesh.app.edits.assignment_draft import open_assignment
+from gitmesh.app.edits.assignment_edits import pin_provider, unassign_module
+from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.request_edits import request_changes
+from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.keys.node_token import NodeFile
-from gitmesh.app.recover.roles import CONTROLLER, GIT, VAULT, find_holder, take_seat
+from gitmesh.app.roles.seats import CONTROLLER, GIT, VAULT, find_holder, take_seat
 from gitmesh.app.workspace.arguments import require_node
-from gitmesh.app.workspace.assignment_draft import open_assignment
-from gitmesh.app.workspace.assignment_edits import pin_provider, unassign_module
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
-from gitmesh.app.workspace.rename_edits import rename_in_files
-from gitmesh.app.workspace.request_edits import request_changes
-from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Node

@@ -8,24 +8,24 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain, load_signer
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import route_in
-from gitmesh.app.nodes.controller_access import generate_forge_keys, rehearsal_step
-from gitmesh.app.nodes.deploy_keys import update_node_keys
-from gitmesh.app.nodes.remote_genesis import generate_remote_keys
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
-from gitmesh.app.nodes.start_steps import recover_vault_step
-from gitmesh.app.recover.roles import (
+from gitmesh.app.remote.access import route_in
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.app.remove_node.commits import write_mesh
+from gitmesh.app.remove_node.git_host import GitHostMove
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.roles.controller_access import generate_forge_keys, rehearsal_step
+from gitmesh.app.roles.remote_genesis import generate_remote_keys
+from gitmesh.app.roles.seats import (
     CONTROLLER,
     GIT,
     VAULT,
     host_git,
     with_role_keys,
 )
-from gitmesh.app.remove_node.commits import write_mesh
-from gitmesh.app.remove_node.git_host import GitHostMove
-from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.roles.start_steps import recover_vault_step
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.trust.documents import Root

@@ -12,17 +12,16 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootSigning
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import ssh_prefix_lookup
-from gitmesh.app.nodes.await_deployment import Outcome
-from gitmesh.app.nodes.deploy_keys import update_node_keys
 from gitmesh.app.nodes.retirement import retire_node
-from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
-from gitmesh.app.nodes.ssh import SshError
-from gitmesh.app.recover.old_nodes import reconnect_script
-from gitmesh.app.recover.roles import GIT, find_holder
+from gitmesh.app.publish.pull_requests import find_proposal
+from gitmesh.app.remote.access import ssh_prefix_lookup
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
+from gitmesh.app.remote.ssh import SshError
 from gitmesh.app.remove_node.commits import (
     SIGN_HINT,
     OperatorNeededError,
@@ -32,14 +31,15 @@ from gitmesh.app.remove_node.commits import (
     write_mesh,
 )
 from gitmesh.app.remove_node.old_machine import OldMachine
-from gitmesh.app.remove_node.preview import RemovalPreview, dns_changes, preview_removal
+from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes, preview_removal
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.role_move import RoleMove
 from gitmesh.app.remove_node.waits import RemovalWaits, abandon_commands
+from gitmesh.app.roles.old_nodes import reconnect_script
+from gitmesh.app.roles.seats import GIT, find_holder
+from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.pull_requests import find_proposal
-from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.trust.succession import PENDING_ROOT_PATH
 
 

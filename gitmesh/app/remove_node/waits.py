@@ -9,15 +9,15 @@ from time import monotonic
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import route_in
-from gitmesh.app.nodes.await_deployment import Outcome, WaitResult, await_deployment
-from gitmesh.app.nodes.await_restore import is_running
-from gitmesh.app.nodes.mesh_status import status_reader
-from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh import SshError
-from gitmesh.app.nodes.sync_rounds import Goal, Round
-from gitmesh.app.nodes.waker import START_DEPLOY
+from gitmesh.app.remote.access import route_in
+from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.ssh import SshError
+from gitmesh.app.remote.waker import START_DEPLOY
 from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
+from gitmesh.app.status.mesh_status import status_reader
+from gitmesh.app.waiting.await_deployment import Outcome, WaitResult, await_deployment
+from gitmesh.app.waiting.await_restore import is_running
+from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.data.handover import OUTCOMES

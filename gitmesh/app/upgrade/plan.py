@@ -8,16 +8,16 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import __version__
-from gitmesh.app.ci.files import pinned_version_changes
+from gitmesh.app.ci_files.generate import pinned_version_changes
+from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.forge_setup.mesh_files import changes_to_commit
 from gitmesh.app.log import warn
-from gitmesh.app.status import status_errors
+from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.repo.yaml.edit import put

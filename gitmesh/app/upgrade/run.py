@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.forge_setup.mesh_files import changes_to_commit, commit_changes, push_or_drop
-from gitmesh.app.nodes.await_deployment import Outcome
-from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.waker import START_DEPLOY
-from gitmesh.app.status import status_errors
-from gitmesh.app.sync import sync_mesh
+from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.waker import START_DEPLOY
+from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
 from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, fetch_main, release_changes
+from gitmesh.app.waiting.await_deployment import Outcome
+from gitmesh.app.waiting.sync import sync_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.pull_requests import PushedBranch
 from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.ids import node_of
 from gitmesh.report.wording import join_with_and

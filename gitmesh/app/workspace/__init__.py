@@ -1,1 +1,1 @@
-"""Read, check and edit an operator's clone of the mesh repository."""
+"""Open an operator's clone of the mesh repository, and reach its origin."""

@@ -16,6 +16,7 @@ from gitmesh.app.errors import (
 )
 from gitmesh.app.names import candidates_hint, select_id, with_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.container_settings import LIMITS, Setting, setting_key
 from gitmesh.core.model.ids import NAME, module_of
@@ -26,6 +27,7 @@ from gitmesh.core.resolve.assignment_schema import is_handed, is_secret_paramete
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.setting_checks import setting_problem
 from gitmesh.repo.load.assignments import PLACED
+from gitmesh.repo.load.instances import RESERVED_NAME
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import PASTED
 from gitmesh.report.safe import safe
@@ -309,3 +311,23 @@ def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
 
 def _quote_names(names: Iterable[str]) -> str:
     return ", ".join(f"`{each}`" for each in names)
+
+
+def check_instance_name(checkout: Checkout, name: str) -> None:
+    """Raise UsageError unless a new instance can have this name."""
+    if not re.fullmatch(NAME, name):
+        raise UsageError(
+            "invalid instance name\n"
+            "use at most 63 characters (a-z, 0-9 and `-`), start with a letter and do not end with `-`"
+        )
+    if checkout.has_module_files(name) or name in shipped_modules():
+        owner = "a module"
+    elif existing := checkout.assignments_of(name):
+        owner = f"an instance of `{existing[0].source_module}`"
+    elif name in checkout.mesh.nodes:
+        owner = "a node"
+    elif name == RESERVED_NAME:
+        owner = "the mesh's own data"
+    else:
+        return
+    raise UsageError(f"`{name}` is already the name of {owner}\nchoose another name for the instance")

@@ -10,12 +10,12 @@ from typing import Any
 import click
 from msgspec import Struct, field, to_builtins
 
-from gitmesh.app.add import AddRequest, AddResult, add_service, mark_password_shown
-from gitmesh.app.add_draft import suitability_table
-from gitmesh.app.add_wiring import Connection
+from gitmesh.app.add.draft import suitability_table
+from gitmesh.app.add.run import AddRequest, AddResult, add_service, mark_password_shown
+from gitmesh.app.add.wiring import Connection
+from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
 from gitmesh.app.names import with_node
-from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
 from gitmesh.cli import completers

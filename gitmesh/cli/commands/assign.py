@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from gitmesh.app.bundled import assign_with_copy
+from gitmesh.app.edits.assign import AssignOptions
+from gitmesh.app.images.bundled import assign_with_copy
 from gitmesh.app.workspace.arguments import assignment_target
-from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options

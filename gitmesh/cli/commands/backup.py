@@ -172,8 +172,8 @@ def run(
     connects to the nodes with your SSH login. Exits with 1 if any backup fails.
     """
     from gitmesh.app.backup.run import back_up_here, local_worker, remote_results, routes_for
-    from gitmesh.app.nodes.access import HERE
-    from gitmesh.app.nodes.ssh import run_remote
+    from gitmesh.app.remote.access import HERE
+    from gitmesh.app.remote.ssh import run_remote
     from gitmesh.report.backups import format_size
 
     if probe:
@@ -224,7 +224,7 @@ def list_(name: str | None, repo: Path | None, credentials: Path | None, form: s
     reports, so it needs no access to the nodes or the storage.
     """
     from gitmesh.app.backup.removed import select_listed
-    from gitmesh.app.nodes.mesh_status import collect_status
+    from gitmesh.app.status.mesh_status import collect_status
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.core.model.backup import BackupReport, BackupStatus
     from gitmesh.core.model.codec import encode

@@ -13,7 +13,7 @@ from gitmesh.app.nodes.this_machine import file_error
 from gitmesh.cli.node_options import root_option
 from gitmesh.host.node.home import BusyError, DamagedStateError
 from gitmesh.host.node.installation import NotEnrolledError, read_installation
-from gitmesh.host.pull.boot import boot as fill_secrets
+from gitmesh.host.operate.boot import boot as fill_secrets
 
 
 @click.command(epilog="Example: gitmesh boot")

@@ -8,9 +8,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.catalogues import (
+from gitmesh.app.edits.catalogues import (
     CatalogueChange,
     CatalogueRefusedError,
     lint_folder,
@@ -19,8 +17,10 @@ from gitmesh.app.workspace.catalogues import (
     remove_catalogue,
     selects_bundled,
 )
+from gitmesh.app.edits.save_edits import next_step, write_changes
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli import completers
 from gitmesh.cli.options import make_format_option, repo_option
@@ -186,7 +186,7 @@ def update(
 
     Exits with 3 if there are conflicts or the remote's files are refused.
     """
-    from gitmesh.app.bundled import prepare_bundled_update
+    from gitmesh.app.images.bundled import prepare_bundled_update
 
     with report_errors_as(form):
         checkout = open_to_edit(repo)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from gitmesh.app.checks.git_hints import with_revert_fixes
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.git_hints import with_revert_fixes
 from gitmesh.cli.options import make_format_option, repo_option, verbose_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import supports_colour
@@ -46,8 +46,8 @@ def check(repo: Path | None, revision: str | None, staged: bool, verbose: bool, 
 
     Exit codes: 0 resolved; 3 refused; 1 the repository could not be read.
     """
-    from gitmesh.app.workspace.check import check_checkout, open_to_check
-    from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
+    from gitmesh.app.checks.check import check_checkout, open_to_check
+    from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings
 
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")

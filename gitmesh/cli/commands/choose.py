@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.workspace.assignment_edits import choose_default_provider
+from gitmesh.app.edits.assignment_edits import choose_default_provider
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option

@@ -18,9 +18,9 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.demo_mesh import GUESTBOOK, NODES, SITE, DemoMesh, reserve_ports
-from gitmesh.app.demo_postgres import find_postgres, server_can_enter
-from gitmesh.app.demo_services import DemoServices
+from gitmesh.app.demo.mesh import GUESTBOOK, NODES, SITE, DemoMesh, reserve_ports
+from gitmesh.app.demo.postgres import find_postgres, server_can_enter
+from gitmesh.app.demo.services import DemoServices
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.signals import handling_signals
 

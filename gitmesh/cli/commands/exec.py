@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.nodes.access import HERE, Target
-from gitmesh.app.nodes.ssh import run_over_ssh
+from gitmesh.app.remote.access import HERE, Target
+from gitmesh.app.remote.ssh import run_over_ssh
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.output.prompts import is_interactive
 
@@ -72,7 +72,7 @@ def exec_(
 
     Exits with the command's exit code, or 255 if SSH fails.
     """
-    from gitmesh.app.nodes.exec import exec_in_copy, exec_in_service, locate_database_server, open_database
+    from gitmesh.app.services.exec import exec_in_copy, exec_in_service, locate_database_server, open_database
 
     if db and (container or user or new):
         raise UsageError("--db cannot be combined with --container, --user or --new")

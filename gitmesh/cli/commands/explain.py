@@ -60,8 +60,8 @@ def _names_service(subject: str, repo: Path | None) -> bool:
 
 def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
     # Imported late because explaining a code needs no YAML parser.
+    from gitmesh.app.checks.explain import explain_subject
     from gitmesh.app.workspace.checkout import open_mesh
-    from gitmesh.app.workspace.explain import explain_subject
     from gitmesh.report import explanations
     from gitmesh.report.json import refused_result
 

@@ -18,8 +18,8 @@ from gitmesh.app.keys.first_keys import (
     run_remote_genesis,
 )
 from gitmesh.app.keys.node_token import enrol_command
-from gitmesh.app.nodes.remote_genesis import generate_remote_keys
 from gitmesh.app.nodes.this_machine import needs_root_error
+from gitmesh.app.roles.remote_genesis import generate_remote_keys
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import repo_option

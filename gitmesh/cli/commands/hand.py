@@ -63,8 +63,8 @@ def hand(
 
     Exits with 3 if the value violates its contract or the vault node is revoked.
     """
+    from gitmesh.app.edits.assignment_edits import share_secret
     from gitmesh.app.keys.hand import hand_secret
-    from gitmesh.app.workspace.assignment_edits import share_secret
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
 

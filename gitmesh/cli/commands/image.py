@@ -10,8 +10,11 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from gitmesh.app.edits.image_edits import unset_images
+from gitmesh.app.edits.save_edits import next_step, write_changes
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.image_updates import (
+from gitmesh.app.images.promotion import select_for_promotion
+from gitmesh.app.images.updates import (
     ImageLookups,
     ImageReach,
     Lookup,
@@ -23,10 +26,7 @@ from gitmesh.app.image_updates import (
     select_images,
     updated_definitions,
 )
-from gitmesh.app.promotion import select_for_promotion
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
-from gitmesh.app.workspace.image_edits import unset_images
-from gitmesh.app.workspace.save_edits import next_step, write_changes
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.commit_hints import is_proposing, print_commit_hint

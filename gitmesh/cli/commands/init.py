@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.ci.files import ci_files
+from gitmesh.app.ci_files.generate import ci_files
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.first_keys import read_operator_keys
 from gitmesh.app.keys.new_mesh import InitOptions, InvalidNewMeshError, create_mesh

@@ -17,7 +17,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.pull.uninstall import Footprint, find_footprint, handover_folder, uninstall
+from gitmesh.host.operate.uninstall import Footprint, find_footprint, handover_folder, uninstall
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import join_with_and
 

@@ -45,7 +45,7 @@ def list_services(
 
     Exits with 0 even if a service has failed. Run `gitmesh status` for causes and fixes.
     """
-    from gitmesh.app.status import expand_environments, filter_status, read_status_with_versions
+    from gitmesh.app.status.query import expand_environments, filter_status, read_status_with_versions
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.report.services import service_table, services_of
     from gitmesh.report.states import SERVICE_STATES

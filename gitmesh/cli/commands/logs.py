@@ -11,8 +11,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.access import Target
-from gitmesh.app.nodes.services import service_journal_matches
+from gitmesh.app.remote.access import Target
+from gitmesh.app.services.inspect import service_journal_matches
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.edits.move import move_or_rename
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.move import move_or_rename
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print

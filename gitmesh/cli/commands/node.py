@@ -8,11 +8,11 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.edits.save_edits import next_step
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
+from gitmesh.app.keys.deploy_keys import deployed_controller, update_node_keys, uses_deploy_keys
 from gitmesh.app.keys.node_token import NodeFile, check_node_name, issue_token
-from gitmesh.app.nodes.access import Target, names_service
-from gitmesh.app.nodes.deploy_keys import deployed_controller, update_node_keys, uses_deploy_keys
 from gitmesh.app.nodes.lifecycle import (
     REVOKE_COMMAND,
     draft_node_file,
@@ -30,14 +30,14 @@ from gitmesh.app.nodes.lifecycle import (
     withdraw_pending_vault,
 )
 from gitmesh.app.nodes.remote_enrol import enrol_on
-from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
+from gitmesh.app.publish.add_commit import is_in_sync_with_origin
+from gitmesh.app.publish.publish import publish_edit
+from gitmesh.app.remote.access import Target, names_service
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import publish_edit
-from gitmesh.app.workspace.save_edits import next_step
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_list import list_nodes

@@ -24,7 +24,7 @@ def list_nodes(repo: Path | None, credentials: Path | None, form: str) -> None:
 
     Exits with 0 even if a node has failed. Run `gitmesh status` for causes and fixes.
     """
-    from gitmesh.app.status import read_status
+    from gitmesh.app.status.query import read_status
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.report.nodes import node_table, nodes_as_json
 

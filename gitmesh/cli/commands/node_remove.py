@@ -23,7 +23,7 @@ from gitmesh.cli.trust_options import root_signing
 from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
-    from gitmesh.app.remove_node.preview import RemovalPreview
+    from gitmesh.app.remove_node.plan import RemovalPreview
 
 _KEY_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 _EXIT_WAITING = 75
@@ -73,12 +73,12 @@ def remove_node(
     Exits with 75 if it needs a merge, an approval or a DNS change. Services keep running. Run the
     command again to continue, also after an interruption.
     """
+    from gitmesh.app.publish.publish import CommitRefusedError
     from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
     from gitmesh.app.remove_node.run import NodeRemoval
     from gitmesh.app.remove_node.waits import RemovalWaits
     from gitmesh.app.workspace.checkout import open_settings
     from gitmesh.app.workspace.operator_clone import OperatorClone
-    from gitmesh.app.workspace.publish import CommitRefusedError
     from gitmesh.cli.output.refusals import exit_refused
     from gitmesh.host.node.memory import protect_process_memory
 

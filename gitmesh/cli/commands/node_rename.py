@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.node_rename import node_rename_edit
+from gitmesh.app.nodes.rename import node_rename_edit
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.output.edits import save_and_print

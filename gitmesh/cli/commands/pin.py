@@ -44,7 +44,7 @@ def pin(
     With format 0.3.0 or later, a PostgreSQL or MariaDB database that changes provider is copied
     when the commit is deployed. The service is stopped during the copy, and the old database is kept.
     """
-    from gitmesh.app.workspace.assignment_edits import pin_provider
+    from gitmesh.app.edits.assignment_edits import pin_provider
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.edits.assignment_edits import place_requirement
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_edits import place_requirement
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option

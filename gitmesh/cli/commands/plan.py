@@ -16,7 +16,7 @@ from gitmesh.cli.options import make_format_option, repo_option, verbose_option
 from gitmesh.cli.output.terminal import command_errors, supports_colour
 
 if TYPE_CHECKING:
-    from gitmesh.app.workspace.plan import UnresolvedCommitError
+    from gitmesh.app.checks.plan import UnresolvedCommitError
 
 
 @click.command(epilog="Example: gitmesh plan origin/main HEAD --format markdown")
@@ -48,7 +48,7 @@ def plan(
 
     Exits with 0 on success, 3 if BASE or HEAD is refused, and 1 if either cannot be read.
     """
-    from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_revisions
+    from gitmesh.app.checks.plan import UnresolvedCommitError, plan_revisions
     from gitmesh.cli.output.progress import log_long_run, progress_line
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report import json as refusal_json

@@ -66,7 +66,7 @@ def preview(
 
 
 def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> None:
-    from gitmesh.app.previews import describe_preview, open_preview
+    from gitmesh.app.services.previews import describe_preview, open_preview
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
     from gitmesh.cli.output.refusals import exit_refused
@@ -85,10 +85,10 @@ def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> 
 
 def _close(repo: Path | None, service: str | None, number: int | None, form: str) -> None:
     """Close one or all previews of `service`, or else the expired ones."""
-    from gitmesh.app.previews import check_already_closed, expired_previews, find_previews
+    from gitmesh.app.edits.close_previews import close_previews, previews_of
+    from gitmesh.app.edits.save_edits import MeshEdit
+    from gitmesh.app.services.previews import check_already_closed, expired_previews, find_previews
     from gitmesh.app.workspace.behind_main import open_to_edit
-    from gitmesh.app.workspace.close_previews import close_previews, previews_of
-    from gitmesh.app.workspace.save_edits import MeshEdit
     from gitmesh.cli.output.edits import save_and_print
 
     checkout = open_to_edit(repo, fetch=True)

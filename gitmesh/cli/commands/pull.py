@@ -74,9 +74,9 @@ def pull(
         return
     now = int(time.time())
     if check_images:
-        from gitmesh.app import image_check
+        from gitmesh.app.images import check
 
-        image_check.check_images(root, now)
+        check.check_images(root, now)
         return
     progress = log_periodically(journal.journal_line(journal.NOTICE, "") if form == "journal" else "")
     try:
@@ -97,7 +97,7 @@ def pull(
 
 def _upgrade(root: Path, name: str, form: str) -> None:
     """Upgrade a service's PostgreSQL data and print the next step. Raises `CommandError`."""
-    from gitmesh.app.nodes.services import upgrade_service_data
+    from gitmesh.app.services.inspect import upgrade_service_data
 
     id_, next_command = upgrade_service_data(root, name, lambda step: click.echo(safe(step), err=True))
     if form == "json":

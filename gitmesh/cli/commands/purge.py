@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.purge import (
+from gitmesh.app.services.purge import (
     OrphanedData,
     check_orphan_ids,
     fetch_unrecorded_data,

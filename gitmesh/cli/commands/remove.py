@@ -7,10 +7,10 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from gitmesh.app.edits.assignment_edits import remove_service
+from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.assignment_edits import remove_service
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print

@@ -15,10 +15,15 @@ from typing import IO, TYPE_CHECKING
 import click
 from msgspec.structs import replace
 
+from gitmesh.app.backup.restore_dump import (
+    locate_database,
+    repeat_command,
+    repeat_release_jobs,
+    restore_database,
+)
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes import access
-from gitmesh.app.nodes.ssh import run_remote
-from gitmesh.app.restore import locate_database, repeat_command, repeat_release_jobs, restore_database
+from gitmesh.app.remote import access
+from gitmesh.app.remote.ssh import run_remote
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option, wait_option
@@ -30,7 +35,7 @@ from gitmesh.core.model.ids import assignment_of, node_of
 
 if TYPE_CHECKING:
     from gitmesh.app.backup.extract import Extraction, ExtractRequest
-    from gitmesh.app.restore_point import PointRestore, RestoreOptions
+    from gitmesh.app.backup.restore_point import PointRestore, RestoreOptions
     from gitmesh.host.backup.saved_items import Contents
     from gitmesh.host.data.drivers.database import Database, Restored
 
@@ -166,7 +171,7 @@ def restore(
         if file is None:
             if source or on:
                 raise UsageError("--database and --on need a FILE")
-            from gitmesh.app.restore_point import RestoreOptions
+            from gitmesh.app.backup.restore_point import RestoreOptions
 
             choices = RestoreOptions(
                 at=at,
@@ -242,8 +247,8 @@ def _restore_point(
     wait: int | None,
     form: str,
 ) -> None:
-    from gitmesh.app.nodes.await_restore import await_restore
-    from gitmesh.app.restore_point import request_restore
+    from gitmesh.app.backup.restore_point import request_restore
+    from gitmesh.app.waiting.await_restore import await_restore
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.report.safe import safe
 

@@ -30,8 +30,8 @@ def resume(names: tuple[str, ...], on: str | None, root: Path, repo: Path | None
 
     If NAME is a node, removes its pause from the mesh repository.
     """
-    from gitmesh.app.nodes.access import Target
-    from gitmesh.app.stop import end_pause, plan_resume
+    from gitmesh.app.remote.access import Target
+    from gitmesh.app.services.stop import end_pause, plan_resume
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.access import HERE
-from gitmesh.app.nodes.ssh import run_remote
+from gitmesh.app.remote.access import HERE
+from gitmesh.app.remote.ssh import run_remote
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
@@ -133,7 +133,7 @@ def _reveal_now(
     stdout: bool,
 ) -> None:
     """Print a secret from the vault's store, forwarding the command over SSH if the vault is remote."""
-    from gitmesh.app.nodes.reveal_now import read_local_secret, route_to_vault
+    from gitmesh.app.secrets.reveal_now import read_local_secret, route_to_vault
 
     options = ["--now", *(["--back", str(back)] if back else [])]
     command = f"gitmesh reveal {name} {' '.join(options)}"

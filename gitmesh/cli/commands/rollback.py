@@ -16,7 +16,7 @@ from gitmesh.cli.pr_option import pr_option
 from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
-    from gitmesh.app.workspace.rollback import Rollback
+    from gitmesh.app.edits.rollback import Rollback
 
 
 @click.command(epilog="Example: gitmesh rollback gitea --sync")
@@ -40,10 +40,10 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
 
     Data, secret values, moves and stops are never rolled back. To reset the data too, use `gitmesh restore`.
     """
-    from gitmesh.app.nodes.mesh_status import serving_previous
+    from gitmesh.app.checks.plan import UnresolvedCommitError
+    from gitmesh.app.edits.rollback import plan_rollback
+    from gitmesh.app.status.mesh_status import serving_previous
     from gitmesh.app.workspace.behind_main import open_to_edit
-    from gitmesh.app.workspace.plan import UnresolvedCommitError
-    from gitmesh.app.workspace.rollback import plan_rollback
     from gitmesh.cli.output.edits import save_and_print
     from gitmesh.cli.output.refusals import exit_refused
 

@@ -47,7 +47,7 @@ def rotate(
     has signed in with the new one. `gitmesh status` shows what the rotation is waiting for. If a rotation is
     already in progress, the new one starts after it.
     """
-    from gitmesh.app.rotate import abandon_rotations, rotate_secrets
+    from gitmesh.app.secrets.rotate import abandon_rotations, rotate_secrets
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
 

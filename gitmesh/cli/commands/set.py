@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.edits.assignment_edits import ineffective_unset_warning, set_values
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_assignment, whole_module
-from gitmesh.app.workspace.assignment_edits import ineffective_unset_warning, set_values
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option

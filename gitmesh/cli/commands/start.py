@@ -13,16 +13,16 @@ import click
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.dns_credentials import LEGO
-from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.dns_challenge import read_dns_account
 from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
 from gitmesh.app.nodes.proxy_setup import edge_url, proxy_instructions
-from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
-from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.nodes.ufw import ufw_step
-from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
-from gitmesh.app.start_images import PinImagesStep
+from gitmesh.app.remote.access import HERE
+from gitmesh.app.remote.shell_steps import ShellStep, run_steps
+from gitmesh.app.roles.start_steps import start_steps, undo_steps, wait_step
+from gitmesh.app.start.images import PinImagesStep
+from gitmesh.app.start.plan import StartOptions, inspect_machine, plan_first_node
 from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model import wireguard

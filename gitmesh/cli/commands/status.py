@@ -61,8 +61,8 @@ def status(
     Run it with `--notify` on a timer to be notified when a problem starts, daily while it lasts, and when it
     is resolved.
     """
-    from gitmesh.app.nodes.access import ssh_prefix_lookup
-    from gitmesh.app.status import expand_environments, expiry_error, filter_status, read_status
+    from gitmesh.app.remote.access import ssh_prefix_lookup
+    from gitmesh.app.status.query import expand_environments, expiry_error, filter_status, read_status
     from gitmesh.cli.output.screen import stdout_screen
     from gitmesh.report.overview import as_json, render
 
@@ -98,7 +98,7 @@ def status(
 
 def _notify(repo: Path | None, result: Overview | CommandError, history: Path | None) -> None:
     """Notify the webhooks if --notify gave a `history` file, and print delivery errors."""
-    from gitmesh.app.status import notify_webhooks
+    from gitmesh.app.status.query import notify_webhooks
 
     if history is not None:
         for failure in notify_webhooks(repo, result, history):

@@ -29,7 +29,7 @@ def stop(names: tuple[str, ...], yes: bool, repo: Path | None, form: str) -> Non
     If other services cannot run without it, lists them and exits with 3; name them too to stop them together.
     If they only lose a feature, such as their route, lists them and asks for confirmation in a terminal.
     """
-    from gitmesh.app.stop import plan_stop
+    from gitmesh.app.services.stop import plan_stop
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
     from gitmesh.cli.output.prompts import is_interactive

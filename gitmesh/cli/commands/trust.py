@@ -9,6 +9,8 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.checks.trust_roots import root_warnings
+from gitmesh.app.edits.save_edits import next_step
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.first_keys import ensure_signing_key
 from gitmesh.app.keys.next_root import RootEdit, RootWritten, change_root, load_root_chain, sign_pending_root
@@ -24,8 +26,6 @@ from gitmesh.app.keys.role_edits import (
     require_release,
 )
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.save_edits import next_step
-from gitmesh.app.workspace.trust_roots import root_warnings
 from gitmesh.cli import completers
 from gitmesh.cli.options import Command, format_option, repo_option
 from gitmesh.cli.output.commit_hints import print_commit_hint

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.edits.assignment_edits import unassign_module
 from gitmesh.app.names import with_node
 from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.assignment_edits import unassign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.commands.remove import confirm_and_remove

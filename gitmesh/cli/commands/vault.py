@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from gitmesh.app.nodes.this_machine import file_error
-from gitmesh.app.vault import keys_by_name, read_vault_status, recover_store, remove_recovered_command
+from gitmesh.app.secrets.vault import keys_by_name, read_vault_status, recover_store, remove_recovered_command
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as

@@ -27,7 +27,7 @@ def what_if(node: str, repo: Path | None, credentials: Path | None, form: str) -
     Fetches the current deployment first. If origin is unreachable, for example because it was on the lost
     node, uses the deployment that this clone last fetched.
     """
-    from gitmesh.app.nodes.mesh_status import fetch_published
+    from gitmesh.app.status.mesh_status import fetch_published
     from gitmesh.report.uses import uses_of
     from gitmesh.report.what_if import as_json, loss_of, render
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import click
 
-from gitmesh.app.workspace.save_edits import MeshEdit, next_step, save_edit
+from gitmesh.app.edits.save_edits import MeshEdit, next_step, save_edit
 from gitmesh.cli.output.commit_hints import is_proposing, is_syncing, print_commit_hint
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.mesh import Json

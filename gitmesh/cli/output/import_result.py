@@ -8,8 +8,8 @@ import click
 from msgspec.structs import replace
 
 from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
-from gitmesh.app.nodes.access import with_route
-from gitmesh.app.workspace.save_edits import file_actions, next_step
+from gitmesh.app.edits.save_edits import file_actions, next_step
+from gitmesh.app.remote.access import with_route
 from gitmesh.cli.output.commit_hints import print_commit_hint
 from gitmesh.composefile.common.ledger import (
     Disposition,

@@ -8,10 +8,10 @@ import click
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
-from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.remote_enrol import RemoteEnrolment
-from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.app.nodes.ufw import has_ufw, ufw_step
+from gitmesh.app.remote.access import HERE
+from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.wireguard import port_of

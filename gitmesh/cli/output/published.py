@@ -7,10 +7,10 @@ from pathlib import Path
 import click
 from msgspec import to_builtins
 
+from gitmesh.app.publish.publish import CommitRefusedError, publish_all_changes
+from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.app.workspace.publish import CommitRefusedError, publish_all_changes
-from gitmesh.app.workspace.pull_requests import PushedBranch
 from gitmesh.cli.output.refusals import exit_refused
 from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.report.safe import safe

@@ -14,8 +14,8 @@ from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.pull.manual_pull import record_manual_pull
-from gitmesh.host.pull.metrics import metrics_file, write_metrics
-from gitmesh.host.pull.summaries import summarise_result, without_change_counts
+from gitmesh.host.pull.reporting.metrics import metrics_file, write_metrics
+from gitmesh.host.pull.reporting.summaries import summarise_result, without_change_counts
 from gitmesh.report.safe import safe
 from gitmesh.trust.errors import RESTORE_GUIDE, VerificationReason
 

@@ -10,8 +10,8 @@ from time import monotonic
 import click
 from msgspec import Struct
 
-from gitmesh.app.nodes.await_deployment import Outcome, WaitResult
-from gitmesh.app.sync import sync_mesh, unreachable_sites
+from gitmesh.app.waiting.await_deployment import Outcome, WaitResult
+from gitmesh.app.waiting.sync import sync_mesh, unreachable_sites
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.report.causes import preview_of

@@ -94,3 +94,7 @@ def _carry_version(version: str, old: str, new: str) -> str:
         if f"{before[index]}.".startswith(f"{version}."):
             return ".".join(after[index].split(".")[: version.count(".") + 1])
     return version
+
+
+def serving_image(module: Module) -> str | None:
+    return next((each.image for each in module.containers.values() if each.publish), None)

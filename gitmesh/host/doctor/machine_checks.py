@@ -27,8 +27,8 @@ from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, program_in, unit_
 from gitmesh.host.node.firewall import allow_dns_command, blocking_rules
 from gitmesh.host.node.ipv6 import PRINT_PUBLIC_ADDRESS, public_address_in
 from gitmesh.host.node.isolation import is_local_address
-from gitmesh.host.pull.address_drift import address_drift
 from gitmesh.host.pull.manual_pull import last_manual_pull
+from gitmesh.host.pull.reporting.address_drift import address_drift
 from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6

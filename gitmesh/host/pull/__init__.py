@@ -1,1 +1,1 @@
-"""The pull pipeline, and the other operations that change a running node."""
+"""The pull pipeline, which applies the declaration of a node."""

@@ -20,8 +20,8 @@ from gitmesh.host.pull.glance import Glance, Remote
 from gitmesh.host.pull.hub_glance import HubSnapshot, WatchedServer, is_repeatable
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import PullResult
-from gitmesh.host.pull.send import Sender
-from gitmesh.host.pull.surroundings import Surroundings
+from gitmesh.host.pull.reporting.send import Sender
+from gitmesh.host.pull.reporting.surroundings import Surroundings
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.relay_unit import RELAY_RUNNING
 from gitmesh.trust.documents import RunState

@@ -38,7 +38,7 @@ from gitmesh.host.pull.steps.hold import hold
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
 from gitmesh.host.pull.steps.verify import VerifyResult, verify
-from gitmesh.host.pull.upgrade import clean_up_upgrade
+from gitmesh.host.pull.transfers.manual_upgrade import clean_up_upgrade
 from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.takeover import allow_takeover
 from gitmesh.vault.idle import IDLE_RUN, SETTLED_NODES
@@ -66,7 +66,7 @@ def pull(
     once = partial(_pull_locked, installed, now, clock=clock, timed=timed, progress=progress)
     result = once(retry=retry, take_over=take_over)
     if any((installed.root / TRANSFERS).glob("*")):
-        from gitmesh.host.pull.transfer_worker import start_workers  # lazy: rarely needed
+        from gitmesh.host.pull.transfers.worker import start_workers  # lazy: rarely needed
 
         if start_workers(installed, now, retry=retry):
             changes, result = result.new, once(retry=False, take_over=())
@@ -150,6 +150,6 @@ def _check_backups(node: LocalNode, verified: VerifyResult, work: StepResults | 
     bundle = verified.current or verified.newest
     if bundle is None or (bundle.declaration.backup is None and not node.root.exists(BACKUPS)):
         return BackupFindings()
-    from gitmesh.host.pull.backup_status import check_backups  # lazy: it loads the database drivers
+    from gitmesh.host.pull.backups.backup_status import check_backups  # lazy: it loads the database drivers
 
     return check_backups(node, bundle, None if work is None else work.applied.summary.works)

@@ -52,7 +52,7 @@ class PullResult(Struct):
     outcomes: tuple[ApplyResult, ...] = ()
     waiting: list[ReportedWait] = field(default_factory=list)
     failed: list[ApplyFailure] = field(default_factory=list)
-    """A format 1 list, like `waiting` and `stands`; see `host.pull.to_format1`."""
+    """A format 1 list, like `waiting` and `stands`; see `host.pull.reporting.to_format1`."""
     unanswered: tuple[Dependency, ...] = ()
     """The waits of consumers that have their credential but whose server does not respond."""
     remarks: list[str] = field(default_factory=list)

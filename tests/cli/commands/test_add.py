@@ -19,7 +19,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh.app.nodes.site import Site, first_login
-from gitmesh.app.nodes.waker import Waker
+from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli

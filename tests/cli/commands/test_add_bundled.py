@@ -8,8 +8,8 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from gitmesh import __version__
-from gitmesh.app.bundled import copy_module
-from gitmesh.app.image_updates import bundled_images
+from gitmesh.app.images.bundled import copy_module
+from gitmesh.app.images.updates import bundled_images
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.catalogue.bundled import release_files, stamped, unstamped

@@ -15,15 +15,15 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh import fsops
-from gitmesh.app.nodes.waker import Waker
+from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import DAY
 from gitmesh.core.model.condition import Reason
 from gitmesh.host.backup.state import SCRATCH
-from gitmesh.host.pull.mesh_backup import MeshBackup
-from gitmesh.host.pull.metrics import write_metrics
+from gitmesh.host.pull.backups.mesh_backup import MeshBackup
+from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.trust.declaration_bytes import read_declaration
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import PASSWORD, USER, rest_storage
@@ -295,15 +295,17 @@ def test_run_waits_for_a_release_job(notes: World, monkeypatch: pytest.MonkeyPat
     notes.pull("athens")
     running = iter([True, True])
     for module in ("backup_worker", "application_backup"):
-        monkeypatch.setattr(f"gitmesh.host.pull.{module}.runs_release_job", lambda *_: next(running, False))
+        monkeypatch.setattr(
+            f"gitmesh.host.pull.backups.{module}.runs_release_job", lambda *_: next(running, False)
+        )
     assert "point" in run_on(notes, "athens")
 
 
 def test_backup_does_not_pause_behind_a_release_job(notes: World, monkeypatch: pytest.MonkeyPatch) -> None:
     running = iter([False])  # the job starts while the files are uploaded
     monkeypatch.setattr(
-        "gitmesh.host.pull.application_backup.runs_release_job", lambda *_: next(running, True)
+        "gitmesh.host.pull.backups.application_backup.runs_release_job", lambda *_: next(running, True)
     )
     assert not notes.pull("athens").backups.report.sets[APP].points
-    monkeypatch.setattr("gitmesh.host.pull.application_backup.runs_release_job", lambda *_: False)
+    monkeypatch.setattr("gitmesh.host.pull.backups.application_backup.runs_release_job", lambda *_: False)
     assert notes.pull("athens", notes.now + 120).backups.report.sets[APP].points

@@ -13,7 +13,7 @@ from gitmesh.app.backup import storage_check
 from gitmesh.app.backup.probe import NO_CREDENTIAL, probe_storage
 from gitmesh.app.backup.storage import read_credential, read_storage_url
 from gitmesh.app.errors import UsageError
-from gitmesh.app.nodes.access import Route
+from gitmesh.app.remote.access import Route
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.trust.secret import Secret

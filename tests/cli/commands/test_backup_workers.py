@@ -11,7 +11,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.backup import job as jobs
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.host.backup.state import SCRATCH, BackupTask, load_state
-from gitmesh.host.pull.application_backup import ApplicationBackup
+from gitmesh.host.pull.backups.application_backup import ApplicationBackup
 from tests.cli.commands.test_backup import APP, MODULE, backup, deploy, gitmesh, notes, run_on
 from tests.world import World
 

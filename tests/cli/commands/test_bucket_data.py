@@ -12,9 +12,9 @@ import pytest
 from minio import Minio
 from minio.commonconfig import Tags
 
+from gitmesh.app.edits.restore_request import saved_data
 from gitmesh.app.recover.lost_data import plan_lost_services
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.restore_request import saved_data
 from gitmesh.catalogue.bundled import without_newer_keys
 from gitmesh.core.data.orphans import describe_orphan
 from gitmesh.core.model.backup import Point
@@ -28,7 +28,7 @@ from gitmesh.host.data.drivers.bucket import _RESERVE_BYTES
 from gitmesh.host.data.drivers.bucket_archive import list_objects
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE
 from gitmesh.host.node.programs import run
-from gitmesh.host.pull.mesh_backup import MeshBackup
+from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.vault.local_reveal import value_in_use
 from tests.cli.commands.test_backup import APP, MODULE, backup, deploy, gitmesh, run_on
 from tests.cli.commands.test_restore_point import note, restore

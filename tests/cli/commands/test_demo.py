@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app.demo_mesh import CADDY, GUESTBOOK, POSTGRES, reserve_ports
-from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.app.demo.mesh import CADDY, GUESTBOOK, POSTGRES, reserve_ports
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.cli.commands import demo
 from gitmesh.cli.main import cli
 from tests.real import require

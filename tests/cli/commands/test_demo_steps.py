@@ -17,10 +17,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app import demo_services
-from gitmesh.app.demo_mesh import GUESTBOOK, NODES, DemoMesh, reserve_ports
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
-from gitmesh.app.demo_services import DemoServices
+from gitmesh.app.demo import services as demo_services
+from gitmesh.app.demo.mesh import GUESTBOOK, NODES, DemoMesh, reserve_ports
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.services import DemoServices
 from gitmesh.cli.commands.demo import DemoStory
 from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Json

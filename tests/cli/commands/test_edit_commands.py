@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh import fsops
-from gitmesh.app.workspace import save_edits as written
+from gitmesh.app.edits import save_edits as written
 from gitmesh.cli.commands import assign, remove
 from gitmesh.cli.main import cli, main
 from gitmesh.repo.yaml.document import read

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.checks.mesh_warnings import mesh_warnings
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.mesh_warnings import mesh_warnings
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.explanation import explain_requirements
 from gitmesh.core.resolve.resolver import resolve

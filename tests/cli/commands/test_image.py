@@ -13,7 +13,7 @@ import click
 import jsonschema
 import pytest
 
-from gitmesh.app.start_images import PinImagesStep
+from gitmesh.app.start.images import PinImagesStep
 from gitmesh.assets import asset
 from gitmesh.images.update import image_lines
 from gitmesh.repo.yaml.document import read
@@ -145,7 +145,7 @@ def test_start_pins_what_the_registry_offers(mesh, registry, monkeypatch, has_sk
     if not has_skopeo:
         monkeypatch.setattr("gitmesh.images.registry.shutil", Mock(which=lambda _: None))
         monkeypatch.setattr(
-            "gitmesh.app.nodes.remote_skopeo.run_as_root",
+            "gitmesh.app.images.remote_skopeo.run_as_root",
             lambda _route, command, stdin, timeout: subprocess.run(command, input=stdin, capture_output=True),
         )
     newest, _ = (registry.push(f"library/postgres:{tag}") for tag in ("17.90", "18.1"))

@@ -30,7 +30,7 @@ def test_images_are_pinned_with_the_skopeo_of_the_vault_node(tmp_path, monkeypat
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr("gitmesh.images.registry.SKOPEO", "node-skopeo")
     login = Secret(LOGIN.encode())
-    monkeypatch.setattr("gitmesh.app.nodes.registry_logins._read_registry_login", lambda *_: login)
+    monkeypatch.setattr("gitmesh.app.images.registry_logins._read_registry_login", lambda *_: login)
     with serving(tmp_path, private=True) as registry:
         hub = {"mirror": registry.address, "credential": "hub"}
         world.edit("mesh.yaml", ["registries"], {"docker.io": hub})

@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from gitmesh.app import promotion
-from gitmesh.app.image_updates import running_images
-from gitmesh.app.workspace import catalogues
+from gitmesh.app.edits import catalogues
+from gitmesh.app.edits.restore_request import copy_images
+from gitmesh.app.images import promotion
+from gitmesh.app.images.updates import running_images
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.restore_request import copy_images
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import tag_of

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app.status import read_status
+from gitmesh.app.status.query import read_status
 from gitmesh.cli.main import cli
 from tests.host.settled_mesh import copy_of
 from tests.world import World

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft
+from gitmesh.app.edits.assignment_draft import AssignmentDraft
+from gitmesh.app.edits.file_headings import add_assignment_headings
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.file_headings import add_assignment_headings
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.commands.test_purge import deploy_and_pull, with_notes

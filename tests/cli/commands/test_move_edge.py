@@ -2,8 +2,8 @@
 
 import pytest
 
+from gitmesh.app.edits.move import move_or_rename
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.move import move_or_rename
 from tests.cli.commands import test_adopt_imported
 from tests.core.resolve.test_routes import APP, assignment, base
 from tests.template import bundled_module

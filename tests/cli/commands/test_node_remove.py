@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
-from gitmesh.app.recover.roles import with_role_keys
 from gitmesh.app.remove_node.commits import OperatorNeededError, publish_stage, update_clone, write_mesh
 from gitmesh.app.remove_node.removal import Removal
-from gitmesh.app.vault import recover_store
+from gitmesh.app.roles.seats import with_role_keys
+from gitmesh.app.secrets.vault import recover_store
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import V0_4

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.nodes.notify import notify
+from gitmesh.app.status.notify import notify
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.report.notices import NOTICE_TIMING, OpenProblems
 from gitmesh.trust.documents import ApplyFailure, ReportedWait

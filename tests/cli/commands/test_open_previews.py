@@ -5,15 +5,15 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.edits.close_previews import close_previews
+from gitmesh.app.edits.rename_edits import rename_in_files
 from gitmesh.app.errors import RefusedError
-from gitmesh.app.previews import expired_previews, open_preview
 from gitmesh.app.recover import stages
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
-from gitmesh.app.remove_node.preview import _node_conflicts
+from gitmesh.app.remove_node.plan import _node_conflicts
 from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.services.previews import expired_previews, open_preview
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.close_previews import close_previews
-from gitmesh.app.workspace.rename_edits import rename_in_files
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import write_mesh
 from tests.core.resolve.test_previews import (
@@ -63,7 +63,7 @@ def test_one_printed_command_repairs_main(mesh, change):
 def test_renamed_template_closes_its_previews_and_takes_new_ones(mesh, monkeypatch):
     (mesh / STAGE).rename(mesh / "assignments/athens/beta.yaml")
     run(mesh, "gitmesh move stage beta")
-    monkeypatch.setattr("gitmesh.app.previews.pin_preview_images", lambda *_: {"web": PIN})
+    monkeypatch.setattr("gitmesh.app.services.previews.pin_preview_images", lambda *_: {"web": PIN})
     checkout = open_mesh(mesh)
     resolution, refusals = checkout.with_files(open_preview(checkout, "beta", 1, "2", 0).changes).resolve()
     assert not refusals and not resolution.record.orphans

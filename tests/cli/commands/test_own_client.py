@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.cli.main import cli
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import Record

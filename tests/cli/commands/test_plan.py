@@ -348,7 +348,7 @@ def test_deployed_base_is_used_even_if_now_invalid(mesh: Path, monkeypatch) -> N
         mesh, {}, assignments__athens__gitea=FILES["assignments/athens/gitea.yaml"] + "grants: [privileged]\n"
     )
     assert refused_plan_json(mesh, ungranted)["side"] == "base"
-    monkeypatch.setattr("gitmesh.app.workspace.plan.approved_commit", lambda *_: ungranted)
+    monkeypatch.setattr("gitmesh.app.checks.plan.approved_commit", lambda *_: ungranted)
     assert plan_json(mesh, "--format", "json")["base"] == ungranted
 
 

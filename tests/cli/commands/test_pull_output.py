@@ -15,7 +15,7 @@ from gitmesh.app.nodes import this_machine
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.settings import SETTINGS_FILE
-from gitmesh.host.pull.metrics import FOLDER, NAME
+from gitmesh.host.pull.reporting.metrics import FOLDER, NAME
 from tests.cli.mesh_setup import gitmesh
 from tests.host.settled_mesh import origin_offline, run_pull
 from tests.world import DAY, NOW, World

@@ -11,14 +11,14 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.nodes import access
-from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh import HostDownError, LoginRejectedError, UnreachableError
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
-from gitmesh.app.recover.old_nodes import is_gone
 from gitmesh.app.recover.plan import RecoverOptions, _clone_backup, _plan
 from gitmesh.app.recover.point_choice import choose_point
+from gitmesh.app.remote import access
+from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.ssh import HostDownError, LoginRejectedError, UnreachableError
+from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.main import cli
@@ -27,7 +27,7 @@ from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.mesh_repository import open_with, password_repository, unseal_passwords
 from gitmesh.host.backup.points import repository_of
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository
-from gitmesh.host.pull.mesh_backup import MeshBackup
+from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.repo.git.run import Access
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key, write_key
@@ -183,7 +183,7 @@ def test_lost_node_is_checked_through_its_jump_host(
 
     monkeypatch.setattr(ShellStep, "run", run)
     route = access.Route("root@old.invalid", "jump.invalid")
-    monkeypatch.setattr("gitmesh.app.recover.old_nodes.route_in", lambda *_: route)
+    monkeypatch.setattr("gitmesh.app.roles.old_nodes.route_in", lambda *_: route)
     try:
         found = "off" if is_gone(open_mesh(world.mesh), "delphi", "admin@new.invalid") else "unverified"
     except RefusedError:

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.backup import reassign
-from gitmesh.app.nodes.waker import Waker
+from gitmesh.app.remote.waker import Waker
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from gitmesh.core.model.condition import Reason

@@ -9,9 +9,9 @@ from io import BytesIO
 
 import pytest
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.await_restore import await_restore
+from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import V0_4
@@ -24,8 +24,8 @@ from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.state import BackupTask
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.journal import TRANSFERS, VOLATILE
-from gitmesh.host.pull.application_backup import ApplicationBackup
-from gitmesh.host.pull.mesh_backup import MeshBackup
+from gitmesh.host.pull.backups.application_backup import ApplicationBackup
+from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.vault.local_reveal import value_in_use
 from tests.cli.commands.test_backup import APP, backup, declared, deploy, gitmesh, notes, run_on  # noqa: F401 - a fixture
 from tests.cli.commands.test_bucket_data import FILES, USES, admin, connect, contents

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from gitmesh.app.backup.select_point import select_point
+from gitmesh.app.edits.save_edits import save_edit
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.hand import hand_secret
-from gitmesh.app.nodes.await_restore import is_running
-from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.save_edits import save_edit
 from gitmesh.core.model.backup import DAY, Point
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import V0_4

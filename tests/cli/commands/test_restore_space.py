@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from gitmesh.app.nodes import await_restore
-from gitmesh.app.nodes.await_deployment import WaitResult, await_deployment
+from gitmesh.app.waiting import await_restore
+from gitmesh.app.waiting.await_deployment import WaitResult, await_deployment
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer, TransferPhase
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.batches import Extent
@@ -23,7 +23,7 @@ from gitmesh.host.data.drivers.base import NoSpaceError, NotYetError, TransferEr
 from gitmesh.host.data.drivers.directory import DirectoryTarget
 from gitmesh.host.data.journal import TRANSFERS, TransferJournal, load_journals
 from gitmesh.host.node.data_lock import is_fenced
-from gitmesh.host.pull import transfer_worker
+from gitmesh.host.pull.transfers import worker as transfer_worker
 from tests.cli.commands.test_backup import APP, MODULE, deploy, gitmesh, notes, run_on  # noqa: F401 - a fixture
 from tests.cli.commands.test_restore_point import note, pull, restore, saved  # noqa: F401 - a fixture
 from tests.real import require

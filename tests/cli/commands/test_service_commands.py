@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.backup.restore_dump import locate_database
 from gitmesh.app.errors import UsageError
-from gitmesh.app.nodes.access import HERE, Route
-from gitmesh.app.restore import locate_database
+from gitmesh.app.remote.access import HERE, Route
 from gitmesh.core.model import codec
 from gitmesh.core.model.record import Record
 from gitmesh.report.what_if import loss_of, render
@@ -121,7 +121,7 @@ def test_arguments_are_forwarded_intact_over_ssh(
 
 
 def test_wrong_node_names_the_assignment(world: World, monkeypatch) -> None:
-    monkeypatch.setattr("gitmesh.app.nodes.access.route_to", lambda *_: Route(HERE))
+    monkeypatch.setattr("gitmesh.app.remote.access.route_to", lambda *_: Route(HERE))
     assert "gitea@athens" in gitmesh("logs", "gitea@delphi", "--repo", world.mesh).stderr
 
 

@@ -22,7 +22,7 @@ from gitmesh import __version__
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes import preflight
 from gitmesh.app.nodes.own_wheel import WHEEL, build_wheel
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.trust.root import open_root
 from tests.cli.mesh_setup import gitmesh
 from tests.images.local_registry import confine_skopeo

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.nodes import install
-from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import PACKAGES, Survey
 from gitmesh.app.nodes.preflight import PLATFORMS_DOC
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.remote.access import HERE, Route
+from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.cli.output.node_setup import offer_ufw_rules
 from gitmesh.host.node.home import HOME
 from gitmesh.repo.load.commit import load

@@ -15,7 +15,7 @@ import jsonschema
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.nodes.mesh_status import fetch_with_reports
+from gitmesh.app.status.mesh_status import fetch_with_reports
 from gitmesh.assets import asset
 from gitmesh.report.expiry import Expiry
 from gitmesh.report.node_details import node_lines
@@ -306,7 +306,7 @@ def test_a_mesh_file_that_is_refused(tmp_path: Path) -> None:
 @pytest.mark.rule("S4")
 def test_row_04_expired_deploy_is_stale(told: MeshSetup, monkeypatch: pytest.MonkeyPatch) -> None:
     later = time.time() + 20 * DAY
-    monkeypatch.setattr("gitmesh.app.status.time.time", lambda: later)
+    monkeypatch.setattr("gitmesh.app.status.query.time.time", lambda: later)
     error = as_json(told, 75)["error"]
     stale, clock = error["message"].split("; this machine's clock shows ")
     assert stale == "stale: deploy 1 has expired; nodes keep running their last accepted deploy"
@@ -324,7 +324,7 @@ def test_a_clock_that_is_wrong_is_named(
     told: MeshSetup, monkeypatch: pytest.MonkeyPatch, days: int, said: str
 ) -> None:
     now = time.time() + days * DAY
-    monkeypatch.setattr("gitmesh.app.status.time.time", lambda: now)
+    monkeypatch.setattr("gitmesh.app.status.query.time.time", lambda: now)
     done = told.status()
     assert f"this machine's clock shows {datetime.fromtimestamp(now, UTC):%Y-%m-%d}" in done.output
     assert said in done.output and "try: gitmesh deploy" not in done.output

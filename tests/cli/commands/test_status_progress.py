@@ -10,10 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.keys.first_keys import ROOT_KEY
-from gitmesh.app.nodes import mesh_status
+from gitmesh.app.status import mesh_status
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
-from gitmesh.host.pull.conditions import PullFinding
+from gitmesh.host.pull.reporting.conditions import PullFinding
 from gitmesh.trust.errors import RESTORE_GUIDE
 from gitmesh.trust.keys import SigningKey
 from tests.cli.mesh_setup import gitmesh
@@ -196,7 +196,9 @@ def test_watch_ends_when_healthy_or_failed(world: World, monkeypatch, pulls, cod
 def test_log_lines_in_reports_are_redacted(world: World, monkeypatch) -> None:
     lines = ("bad password=hunter2",)
     wrote = Condition("hello@athens", Reason.CONTAINER_ENDED, "ended", Severity.FAILED, lines=lines)
-    monkeypatch.setattr("gitmesh.host.pull.conditions.fill_conditions", lambda _: [PullFinding(wrote)])
+    monkeypatch.setattr(
+        "gitmesh.host.pull.reporting.conditions.fill_conditions", lambda _: [PullFinding(wrote)]
+    )
     change(world, monkeypatch)
     world.deploy()
     world.pull("athens")

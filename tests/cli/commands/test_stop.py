@@ -14,7 +14,7 @@ import pytest
 from click.testing import Result
 
 from gitmesh.core.model.route import SERVICE_STOPPED
-from gitmesh.host.pull.boot import boot
+from gitmesh.host.operate.boot import boot
 from gitmesh.host.pull.glance import glance
 from gitmesh.host.pull.steps import apply
 from gitmesh.trust.declaration_bytes import read_declaration

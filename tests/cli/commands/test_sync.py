@@ -11,8 +11,9 @@ import jsonschema
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.app.nodes import lost_history, mesh_status, sync_rounds
-from gitmesh.app.nodes.waker import START_DEPLOY, Waker
+from gitmesh.app.remote.waker import START_DEPLOY, Waker
+from gitmesh.app.status import lost_history, mesh_status
+from gitmesh.app.waiting import sync_rounds
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from tests.cli.mesh_setup import gitmesh

@@ -10,12 +10,12 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import first_root_digest
-from gitmesh.app.nodes.access import Route
 from gitmesh.app.nodes.install import Survey
-from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh import LoginRejectedError, UnreachableError
+from gitmesh.app.remote.access import Route
+from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.ssh import LoginRejectedError, UnreachableError
 from gitmesh.app.upgrade import nodes
-from gitmesh.host.pull import node_documents
+from gitmesh.host.pull.reporting import node_documents
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.world import NODES, World, git

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.nodes.access import Route, route_to
+from gitmesh.app.remote.access import Route, route_to
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.wireguard import PeerSpec, WireGuardSpec
 from gitmesh.host.node.programs import ContainerError

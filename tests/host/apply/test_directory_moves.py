@@ -27,7 +27,7 @@ from gitmesh.host.data.drivers import cluster_servers
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.markers import MARKER, folder_of, marker_blob
 from gitmesh.host.node.programs import run
-from gitmesh.host.pull import upgrade
+from gitmesh.host.pull.transfers import manual_upgrade as upgrade
 from gitmesh.host.runtimes import start_guard
 from tests.host.apply.test_directory_checks import APP, DATA, MINE, NEWER, OTHERS, Machine, directory_state
 from tests.host.sample_declaration import DECLARATION, with_assignment, with_container

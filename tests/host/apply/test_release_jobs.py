@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from gitmesh.app.nodes.access import Route
+from gitmesh.app.remote.access import Route
 from gitmesh.cli.commands.restore import restore
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import CheckSpec, ContainerSpec, Declaration, DirectorySpec, JobSpec

@@ -20,7 +20,7 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.pull.reporting.conditions import apply_conditions
 from gitmesh.trust.documents import ApplyFailure
 from tests.host.fake_node import PASSWORD_FILE, FakeRuntime, Node, record_operations
 from tests.host.sample_declaration import DATABASE, DECLARATION, STATS, VALUES, rotated, with_container

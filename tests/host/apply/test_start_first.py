@@ -23,8 +23,8 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.node.pause import pause_assignment, pause_here
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.pull import boot, restart
-from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.operate import boot, restart
+from gitmesh.host.pull.reporting.conditions import apply_conditions
 from gitmesh.host.runtimes.base import text_file
 from gitmesh.trust.documents import ReportedPause
 from tests.host.apply.test_rollback import HealthRuntime, RollbackNode

@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.data.handover import Enter, next_step
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.core.model.transfer import TransferPhase as Phase

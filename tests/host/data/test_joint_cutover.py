@@ -15,7 +15,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.data.joint_cutover import await_group, is_starting, next_step
 from gitmesh.host.data.journal import TransferJournal, begin_journal
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.pull.backup_worker import BackupWorker
+from gitmesh.host.pull.backups.backup_worker import BackupWorker
 from gitmesh.host.pull.local_node import LocalNode
 
 OLD, NEW, FOLLOWER = "delphi", "sparta", "athens"

@@ -11,7 +11,7 @@ from gitmesh.core.model.declaration import FileSpec, LoginHole, SecretHole, Text
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.host.fill.holes import Filler, SecretValue, UnfilledHoleError, Values, fill
 from gitmesh.host.fill.result import WithheldValue
-from gitmesh.host.pull.conditions import fill_conditions
+from gitmesh.host.pull.reporting.conditions import fill_conditions
 from gitmesh.trust.secret import Secret
 from tests.host.sample_declaration import (
     ADMIN,

@@ -15,7 +15,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.outbox import Outbox, SentDocument, is_due, load_outbox, save_outbox, send
 from gitmesh.host.providers.provision import ProvisionResult
-from gitmesh.host.pull.node_documents import answers_by_node
+from gitmesh.host.pull.reporting.node_documents import answers_by_node
 from gitmesh.repo.git.objects import parents_of, read_files
 from gitmesh.repo.git.transport import init_bare, remote_refs
 

@@ -41,7 +41,7 @@ from gitmesh.host.providers import sign_in as under_test
 from gitmesh.host.providers.login_checks import NoCheckError
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.providers.sign_in import sign_in_all
-from gitmesh.host.pull.conditions import provision_conditions
+from gitmesh.host.pull.reporting.conditions import provision_conditions
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.secret import Secret
 from tests.host.fake_adapter import FakeAdapter, FakeServer

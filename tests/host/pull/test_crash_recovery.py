@@ -19,7 +19,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.placement import Placement
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.installation import read_installation
-from gitmesh.host.pull.boot import boot
+from gitmesh.host.operate.boot import boot
 from gitmesh.host.pull.pipeline import pull
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.runtimes.base import SECRETS

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from gitmesh.app.image_check import check_images
+from gitmesh.app.images.check import check_images
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import image_check
 from tests.cli.mesh_setup import gitmesh
@@ -84,6 +84,6 @@ def test_only_the_vault_node_starts_checks(world, monkeypatch):
     assert [starts_after(each) for each in (0, HOUR, HOUR, DAY)] == [0, 1, 0, 1]
     check_images(world.root("delphi"), world.now)  # tests cannot reach the registries
     assert [starts_after(each) for each in (HOUR, DAY)] == [0, 1]
-    monkeypatch.setattr("gitmesh.app.image_check.find_newer_images", lambda *_: ())
+    monkeypatch.setattr("gitmesh.app.images.check.find_newer_images", lambda *_: ())
     check_images(world.root("delphi"), world.now)
     assert [starts_after(each) for each in (6 * DAY, DAY)] == [0, 1]

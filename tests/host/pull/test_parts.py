@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from gitmesh.app.nodes.mesh_status import collect_status, fetch_published
+from gitmesh.app.status.mesh_status import collect_status, fetch_published
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.core.model.record import Record

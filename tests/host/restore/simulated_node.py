@@ -5,7 +5,7 @@ import pickle
 import sys
 from pathlib import Path
 
-from gitmesh.app.nodes import access
+from gitmesh.app.remote import access
 from gitmesh.cli.main import main
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.core.data.copy_commands import WHOLE_MARIADB
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import BackendTimeoutError, RejectedError

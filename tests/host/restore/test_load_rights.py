@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.app.demo_postgres import find_postgres
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import SavedDump
 from gitmesh.fsops import RootDir

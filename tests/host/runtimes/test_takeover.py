@@ -17,8 +17,8 @@ from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.pull import to_format1
-from gitmesh.host.pull.conditions import apply_conditions, merge_errors
+from gitmesh.host.pull.reporting import to_format1
+from gitmesh.host.pull.reporting.conditions import apply_conditions, merge_errors
 from gitmesh.host.pull.steps import provide
 from gitmesh.host.runtimes import foreign_containers
 from gitmesh.report.from_format1 import describe_wait

@@ -18,7 +18,7 @@ from gitmesh.core.model.rotation import Phase
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Credential
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.pull.boot import boot
+from gitmesh.host.operate.boot import boot
 from gitmesh.host.runtimes.base import SECRETS
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.state import SecretState, VaultState

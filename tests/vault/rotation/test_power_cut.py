@@ -7,7 +7,7 @@ import pytest
 
 from gitmesh.core.model.rotation import Phase
 from gitmesh.host.node.installation import read_installation
-from gitmesh.host.pull.boot import boot
+from gitmesh.host.operate.boot import boot
 from gitmesh.host.pull.pipeline import pull
 from gitmesh.trust.secret import Secret
 from tests.crash.fault_injection import FaultKind, operations, run_with_fault

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.demo_postgres import PostgresServer
+from gitmesh.app.demo.postgres import PostgresServer
 from gitmesh.host.adapters.base import Consumer
 from tests.host.adapter_benches import PostgresBench
 from tests.host.adapters.test_rotation_under_load import BENCHES, Real, logins_of

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.app.nodes.retirement import retire_node
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.save_edits import write_changes
 from tests.cli.commands.test_removed_secret_holders import hand
 from tests.cli.commands.test_rotate import run
 from tests.cli.commands.test_status_progress import HELLO, healthy_world, status, warnings

@@ -22,15 +22,15 @@ from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.memory import secrets_on_disk_warnings
 from gitmesh.host.node.pause import pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.pull.address_drift import address_drift
 from gitmesh.host.pull.guarded_specs import guarded_specs, with_running_paths
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments, restart_healthy_periods, without_assignments
 from gitmesh.host.pull.provider_readiness import provider_problem
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.reporting.address_drift import address_drift
+from gitmesh.host.pull.reporting.surroundings import reaches_providers
 from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
-from gitmesh.host.pull.surroundings import reaches_providers
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.dual_stack import any_needs_ipv6, release_forwarding

@@ -27,8 +27,8 @@ from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.host.providers.sign_in import sign_in_all
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.node_documents import last_answers
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.reporting.node_documents import last_answers
 from gitmesh.host.pull.running_edge import with_running_edge
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes.base import Runtime

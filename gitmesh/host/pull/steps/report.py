@@ -20,24 +20,24 @@ from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers.provision import ProvisionResult
-from gitmesh.host.pull import conditions, to_format1
-from gitmesh.host.pull.conditions import PullFinding
-from gitmesh.host.pull.git_disk import maintain_git_reserve
 from gitmesh.host.pull.image_check import follow_image_check
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.node_documents import last_reported, outgoing_documents
 from gitmesh.host.pull.node_rollout import proven_here
 from gitmesh.host.pull.pull_result import BackupFindings, Notes, PullResult
-from gitmesh.host.pull.send import Sender
+from gitmesh.host.pull.reporting import conditions, to_format1
+from gitmesh.host.pull.reporting.conditions import PullFinding
+from gitmesh.host.pull.reporting.git_disk import maintain_git_reserve
+from gitmesh.host.pull.reporting.node_documents import last_reported, outgoing_documents
+from gitmesh.host.pull.reporting.send import Sender
+from gitmesh.host.pull.reporting.summaries import change_counts
+from gitmesh.host.pull.reporting.surroundings import Surroundings, check_surroundings, disk_full
+from gitmesh.host.pull.reporting.transfer_reports import reported_progress, transfer_findings
 from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.fill import FillResult
 from gitmesh.host.pull.steps.provide import ProvideResult
 from gitmesh.host.pull.steps.verify import VerifyResult, reopen
-from gitmesh.host.pull.summaries import change_counts
-from gitmesh.host.pull.surroundings import Surroundings, check_surroundings, disk_full
-from gitmesh.host.pull.transfer_reports import reported_progress, transfer_findings
 from gitmesh.repo.git.transport import DiskFullError, RepoError
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedRemotes, ReportedWait
 from gitmesh.trust.errors import VerificationError, VerificationReason

@@ -14,7 +14,7 @@ from gitmesh.host.apply.converge import converge
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.pull.reporting.conditions import apply_conditions
 from gitmesh.host.runtimes import podman
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.release_runner import SystemdReleaseRunner

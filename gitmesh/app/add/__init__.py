@@ -1,0 +1,1 @@
+"""`gitmesh add`: draft a service, publish it, and wait until it responds."""

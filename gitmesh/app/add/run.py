@@ -1,0 +1,244 @@
+"""Add a service: assign its module, commit, push, and wait until it responds."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
+from gitmesh.app.add.instance import source_module
+from gitmesh.app.add.wiring import Connection, connections
+from gitmesh.app.edits.assign import AssignOptions, AssignPrompter
+from gitmesh.app.edits.save_edits import write_changes
+from gitmesh.app.errors import CommandError
+from gitmesh.app.images.bundled import bundled_consumers, superseded_image_notes, untested_notes, update_notes
+from gitmesh.app.nodes.proxy_setup import proxy_instructions
+from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
+from gitmesh.app.publish.add_commit import AddCommit
+from gitmesh.app.publish.publish import push_or_propose
+from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request
+from gitmesh.app.remote.access import Route, route_to
+from gitmesh.app.waiting.await_service import await_service
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+
+
+class AddRequest(Struct, frozen=True, kw_only=True):
+    """The service `name` to add to the clone at `folder`. `vault_host` overrides the vault's SSH route."""
+
+    folder: Path
+    name: str
+    node: str | None
+    wishes: AssignOptions
+    wait_minutes: int
+    vault_host: str | None
+    read_password: bool
+    pull_request: bool = False
+    instance_of: str | None = None
+    """The module to run, if `name` is a named instance."""
+
+
+class AddResult(Struct, frozen=True, kw_only=True):
+    """The result of adding a service (schemas/added.json). `next` lists commands for the operator."""
+
+    v: int = 1
+    result: str
+    assignment: str | None = None
+    address: str | None = None
+    user: str | None = None
+    secret: str | None = None
+    password: str | None = None
+    pull_request: PushedBranch | None = None
+    connections: Sequence[Connection] = ()
+    notes: Sequence[str] = ()
+    next: Sequence[str] = ()
+
+
+class AddListener(DraftListener, Protocol):
+    """The events and questions of `add_service`."""
+
+    def fast_forwarded(self) -> None:
+        """Report that the clone was updated to origin's main."""
+
+    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+        """Return whether to commit `paths`, without the `excluded` changes. A refused HEAD has no plan."""
+
+    def pushed(self, id_: str) -> None:
+        """Report that the assignment's commit is on origin's main."""
+
+    def waiting(self, reason: str) -> None:
+        """Report a new reason why the service is not ready."""
+
+    def wait_interrupted(self, resume: str) -> None:
+        """Report that Ctrl-C stopped the wait, which the command `resume` continues."""
+
+
+def add_service(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> AddResult:
+    """Add the service, or resume adding it, until it runs or needs a merge or an approval."""
+    name = request.name
+    own = AddCommit(request.folder, name)
+    branch = own.branch()
+    if branch == "main" and own.fast_forward(own.title()):
+        listener.fast_forwarded()
+    head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
+    if branch == "main":
+        for node, proposed in own.proposed_branches().items():
+            is_requested = node == request.node or not (request.node or head.assignments_of(name))
+            if is_requested and f"{name}@{node}" not in head.mesh.assignments:
+                proposal = ensure_pull_request(own.folder, proposed, own.title(node))
+                resolution, refused = open_mesh(own.folder, f"origin/{proposed}").resolve()
+                is_valid = not refused and f"{name}@{node}" in resolution.mesh.assignments
+                wired = list(connections(resolution, f"{name}@{node}")) if is_valid else []
+                return replace(_pull_request_result(own, node, proposal), connections=wired)
+    source = source_module(tree, name, request.instance_of)
+    addition = Addition(
+        name=name,
+        source=source,
+        head=head,
+        tree=tree,
+        wishes=request.wishes,
+        prompter=prompter,
+        listener=listener,
+    )
+    # Reported first, because an outdated module may be the reason why an option is rejected.
+    listener.show_notes(list(update_notes(tree, [source])))
+    node, after = addition.prepare(request.node)
+    wired = list(connections(after.resolve()[0], f"{name}@{node}"))
+    providers = (after.mesh.assignments[each.provider].source_module for each in wired if each.provider)
+    related = (source, *providers, *bundled_consumers(after, name))
+    notes = [
+        *untested_notes(after, source),
+        *superseded_image_notes(after, related),
+        *update_notes(after, related),
+    ]
+    listener.show_notes(notes)
+    _commit(addition, after, own, node, listener)
+    added = _push(request, own, node, listener) or _wait_until_running(request, after, node, listener)
+    added = replace(added, connections=wired, notes=[*notes, *added.notes])
+    if added.secret is None:
+        return added
+    return _with_password(
+        added, after, own.unshown_password_marker(node) if request.read_password else None, request.vault_host
+    )
+
+
+def mark_password_shown(request: AddRequest, added: AddResult) -> None:
+    """Record that the operator has seen the result's password, if any, so that it is shown only once."""
+    if added.password is not None and added.assignment is not None:
+        fsops.remove(
+            AddCommit(request.folder, request.name).unshown_password_marker(node_of(added.assignment))
+        )
+
+
+def _commit(addition: Addition, after: Checkout, own: AddCommit, node: str, listener: AddListener) -> None:
+    """Write and commit the addition once the listener confirms it, unless it is already committed."""
+    head, tree = addition.head, addition.tree
+    if not (paths := changed_paths(head, after)):
+        return
+    old, refused = head.resolve()
+    plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
+    if not listener.confirm_commit(plan, paths, changed_paths(head, tree) - paths):
+        raise CommandError("nothing was written")
+    write_changes(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
+    if f"{own.module}@{node}" not in head.mesh.assignments:
+        fsops.write(own.unshown_password_marker(node), b"", 0o644)
+    own.commit(own.title(node), paths)
+
+
+def _push(request: AddRequest, own: AddCommit, node: str, listener: AddListener) -> AddResult | None:
+    """Publish the commit. Return None once origin's main has it, else an awaits-merge result."""
+    id_, branch = f"{own.module}@{node}", own.branch()
+    if branch != "main" and not (request.pull_request and own.unpushed()):
+        return AddResult(
+            result="awaits-merge",
+            assignment=id_,
+            notes=[f"{id_} is committed on the branch {branch}, and only main is deployed"],
+            next=[
+                f"git push -u origin {branch}",
+                f"git switch main && gitmesh add {own.module} --node {node}  # once merged",
+            ],
+        )
+    if own.unpushed():
+        if proposal := push_or_propose(own, own.title(node), pull_request=request.pull_request):
+            return _pull_request_result(own, node, proposal)
+        listener.pushed(id_)
+    return None
+
+
+def _pull_request_result(own: AddCommit, node: str, proposal: PushedBranch) -> AddResult:
+    switch = "" if own.branch() == "main" else "git switch main && "
+    return AddResult(
+        result="awaits-merge",
+        assignment=f"{own.module}@{node}",
+        pull_request=proposal,
+        notes=[proposal.describe()],
+        next=[
+            f"{switch}gitmesh add {own.module} --node {node}  # once merged",
+            f"git push origin --delete {shlex.quote(proposal.branch)}  # to drop it",
+        ],
+    )
+
+
+def _wait_until_running(request: AddRequest, after: Checkout, node: str, listener: AddListener) -> AddResult:
+    """Wait for the pushed service and return its address and login, or that it awaits approval."""
+    minutes = request.wait_minutes
+    id_, resolution = f"{request.name}@{node}", after.resolve()[0]
+    site, again = Site.of(resolution, id_), f"gitmesh add {request.name} --node {node}"
+    try:
+        visit = await_service(after, id_, site, minutes, listener.waiting)
+    except KeyboardInterrupt:
+        listener.wait_interrupted(again)
+        raise
+    if visit is None:
+        notes = [f"{id_} is on main and is waiting for operator approval"]
+        return AddResult(
+            result="awaits-approval", assignment=id_, notes=notes, next=["gitmesh approve", again]
+        )
+    if site is None:
+        return AddResult(result="running", assignment=id_)
+    user, secret = first_login(resolution, id_)
+    notes = list(_local_name_notes(site, visit))
+    if site.edge_url and visit.unforwarded:
+        notes += [f"warning: {visit.unforwarded}", proxy_instructions(site.name, site.edge_url)]
+    return AddResult(
+        result="running", assignment=id_, address=site.url, user=user, secret=secret, notes=notes
+    )
+
+
+def _local_name_notes(site: Site, visit: SiteProbe) -> Iterator[str]:
+    """Yield advice for a local site that is missing from DNS or has an untrusted certificate."""
+    if visit.unresolved:
+        yield (
+            f"this machine cannot resolve {site.name}\n"
+            f"point the name to {site.address} in your DNS or /etc/hosts"
+        )
+    if visit.untrusted and not site.edge_url:
+        yield (
+            "The certificate was issued by Caddy's own authority, so browsers will warn that the "
+            "connection is not private.\n"
+            "Continue under Advanced, or make the browser trust caddy/pki/authorities/local/root.crt from "
+            f"the `data` directory of {site.edge}."
+        )
+
+
+def _with_password(added: AddResult, after: Checkout, unshown: Path | None, on: str | None) -> AddResult:
+    """Add the initial password if the marker file `unshown` exists, or else the command that reveals it."""
+    assert added.secret is not None
+    reveal = f"gitmesh reveal {added.secret} --now"
+    if unshown is None or not unshown.exists():
+        return replace(added, next=[f"{reveal}  # shows the initial password"])
+    route = Route(on) if on else route_to(node_of(after.resolve()[0].holders["mesh-vault"]), after.folder)
+    if (value := read_secret(route, added.secret)) is not None:
+        return replace(added, password=value.reveal().decode(errors="replace"))
+    return replace(
+        added,
+        notes=[*added.notes, f"the initial password could not be read as root on {route.host}"],
+        next=[f"{reveal} --on root@ADDRESS", f"gitmesh reveal {added.secret} --to KEY  # without ssh"],
+    )

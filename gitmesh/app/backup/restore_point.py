@@ -1,0 +1,253 @@
+"""Select a restore point of an application, and publish the request to restore it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.backup.copy_source import borrow_keys, describe_copy, require_copy_source
+from gitmesh.app.backup.reassign import find_restore_subject
+from gitmesh.app.backup.select_point import select_point
+from gitmesh.app.edits.assignment_draft import open_assignment
+from gitmesh.app.edits.assignment_edits import place_requirement
+from gitmesh.app.edits.restore_request import (
+    copy_images,
+    data_nodes,
+    earlier_assignment,
+    next_request,
+    put_restore_request,
+    request_history,
+    reset_images,
+    saved_data,
+)
+from gitmesh.app.edits.save_edits import Changes, write_changes
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.publish.publish import push_or_propose
+from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.app.waiting.await_restore import is_running, restore_phase
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import has_uncommitted
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.data.receipts import pending_restore
+from gitmesh.core.model.backup import Point
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.record import RecordedTransfer
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.transfer import TransferPhase, restore_id
+from gitmesh.core.resolve.upgrades import image_data_versions
+from gitmesh.report.status import MeshStatus
+from gitmesh.report.wording import in_utc
+
+
+class RestoreOptions(Struct, frozen=True, kw_only=True):
+    """The options of `gitmesh restore`. Each of `places` has the form REQUIREMENT=PATH."""
+
+    at: str | None = None
+    only: tuple[str, ...] = ()
+    places: tuple[str, ...] = ()
+    keep_images: bool = False
+    allow_fallback: bool = False
+    from_: str | None = None
+    with_keys: tuple[str, ...] = ()
+
+
+class PointRestore(Struct, frozen=True, kw_only=True):
+    """The restore of an assignment's `parts`. `images` lists the files in which images are reset."""
+
+    assignment: str
+    point: Point
+    parts: Sequence[str]
+    skipped: Sequence[str]
+    places: Mapping[str, str]
+    """The directories that get a new path."""
+    images: Sequence[str]
+    last_consistent: Point | None
+    """The alternative to a fallback point."""
+    is_reassigned: bool = False
+    copy_of: str | None = None
+    """The other assignment that the point belongs to."""
+    notes: Sequence[str] = ()
+
+
+def request_restore(
+    folder: Path,
+    name: str,
+    options: RestoreOptions,
+    confirm: Callable[[PointRestore], None],
+    credentials: Path | None = None,
+) -> tuple[PointRestore, PushedBranch | None]:
+    """Commit and push a restore, unless the same one is under way. Return its pull request, if any."""
+    clone = OperatorClone(folder)
+    if clone.branch() != "main":
+        raise CommandError("a restore must start from main", "git switch main")
+    status = collect_status(folder, credentials)
+    if not clone.unpushed():
+        clone.fast_forward()  # the service may have been merged since the last pull
+    id_ = find_restore_subject(open_mesh(folder), status, name).assignment
+    clone.fast_forward(title := f"Restore {id_} to ")
+    main = open_mesh(folder, "HEAD")
+    saved = find_restore_subject(main, status, name)
+    checkout = saved.checkout
+    source = None if options.from_ is None else require_copy_source(checkout, id_, options.from_)
+    owner = find_restore_subject(main, status, source.id) if source else saved
+    if not owner.points:
+        raise CommandError(
+            f"the node of {owner.assignment} reports no restore point\n"
+            "to load a database dump, pass its FILE",
+            "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
+        )
+    restore, changes = _plan_restore(checkout, status, id_, owner.points, options, source=source)
+    restore = replace(restore, is_reassigned=bool(saved.changes))
+    title += in_utc(restore.point.time) + (f" of {source.id}" if source else "")
+    if changes or not _is_under_way(main.with_files(saved.changes), status, restore):
+        draft, _ = open_assignment(checkout.with_files(changes), id_)
+        put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
+        if source:
+            draft.put(["restore", "from"], checkout.record.of(source.id).as_)
+        changes = {**saved.changes, **changes, draft.path: draft.blob}
+        if has_uncommitted(folder, *changes):
+            raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
+        _require_valid(main.with_files(changes))
+        confirm(restore)
+        write_changes(open_mesh(folder), changes)
+        clone.commit(title, changes)
+    return restore, push_or_propose(clone, title)
+
+
+def _require_valid(after: Checkout) -> None:
+    """Raise RefusedError if the mesh would not resolve with the restore."""
+    _, refusals = after.resolve()
+    if purges := [each.subject for each in refusals if each.code is Code.PURGE_REFUSED]:
+        raise RefusedError(
+            f"these purge requests conflict with the restore: {', '.join(purges)}\n"
+            "remove them, then repeat this command",
+            f"gitmesh purge {shlex.join(purges)} --done --sync",
+        )
+    for each in refusals:
+        raise RefusedError(f"{each.subject}: {each.message}", f"gitmesh explain {each.code}")
+
+
+def _plan_restore(
+    checkout: Checkout,
+    status: MeshStatus,
+    id_: str,
+    points: Sequence[Point],
+    options: RestoreOptions,
+    *,
+    source: Assignment | None,
+) -> tuple[PointRestore, Changes]:
+    """Return the restore, and the changes of images and paths that accompany its request."""
+    owner = source.id if source else id_
+    point = select_point(owner, points, options.at)
+    available = [name for name in saved_data(checkout, owner, point) if name in data_nodes(checkout, id_)]
+    for name in options.only:
+        if "/" in name:
+            raise UsageError(
+                f"--only takes a whole requirement, not a path: {', '.join(available)}",
+                f"gitmesh restore {owner} --at {point.id} --extract {shlex.quote(name)} --to rescued",
+            )
+        if name not in available:
+            raise UsageError(f"the restore point has no `{name}`\n--only accepts: {', '.join(available)}")
+    parts = [name for name in available if name in options.only or not options.only]
+    skipped = [name for name in available if name not in parts]
+    places = _parse_places(checkout, id_, options.places, parts)
+
+    is_done = restore_phase(checkout, status, id_) is TransferPhase.DONE
+    unfinished = None if is_done else _requested_transfer(checkout, id_)
+    if source:  # the purpose of a copy is to test the target's images
+        images: Changes = {}
+    elif skipped or options.keep_images:  # older images may not be able to read the skipped parts
+        images = _running_images(checkout, unfinished) if unfinished else {}
+    else:
+        images = reset_images(checkout, id_, point)
+
+    # The replaced request may have given a directory a new path, which its data never reached.
+    unmoved = {}
+    for name, current, requested in _new_paths(unfinished) if unfinished else ():
+        if name in parts:
+            places.setdefault(name, requested)
+        else:
+            unmoved[name] = current
+    changes = dict(images)
+    for name, path in (places | unmoved).items():
+        changes |= place_requirement(checkout.with_files(changes), id_, name, path).changes
+
+    restore = PointRestore(
+        assignment=id_,
+        point=point,
+        parts=parts,
+        skipped=skipped,
+        places=places,
+        images=list(images),
+        last_consistent=max((each for each in points if each <= point and not each.fallback), default=None),
+    )
+    if source:
+        changes |= borrow_keys(checkout.with_files(changes), id_, source, options.with_keys)
+        notes = list(describe_copy(checkout.with_files(changes), id_, source))
+        restore = replace(restore, copy_of=source.id, notes=notes)
+    return restore, checkout.differing(changes)
+
+
+def _parse_places(checkout: Checkout, id_: str, texts: Sequence[str], parts: Sequence[str]) -> dict[str, str]:
+    needs = checkout.mesh.modules[module_of(id_)].requires
+    directories = [name for name in parts if needs[name].contract == "directory"]
+    places = {}
+    for text in texts:
+        name, _, path = text.partition("=")
+        if name not in directories or not path:
+            raise UsageError(
+                "--place expects REQUIREMENT=PATH for a directory that is restored: "
+                f"{', '.join(directories) or 'none'}\n"
+                "to make room for a database or bucket, move its server's directory with `gitmesh place`"
+            )
+        places[name] = path
+    return places
+
+
+def _requested_transfer(checkout: Checkout, id_: str) -> RecordedTransfer | None:
+    """Return the transfer for main's restore request, unless a deployment has recorded its end."""
+    if (request := checkout.mesh.assignments[id_].restore) is None:
+        return None
+    record = checkout.resolve()[0].record
+    return record.transfers.get(restore_id(record.of(id_).as_, request.request))
+
+
+def _new_paths(transfer: RecordedTransfer) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the current path and the new path of each directory that moves within its node."""
+    for name, origin in transfer.origins.items():
+        target = transfer.targets[name]
+        if origin.kind == "directory" and origin.node == target.node and origin.where != target.where:
+            yield name, origin.where, target.where
+
+
+def _running_images(checkout: Checkout, unfinished: RecordedTransfer) -> Changes:
+    """Return the changes that undo the image resets of the requests that were never carried out."""
+    id_, data = unfinished.spec.assignment, next(iter(unfinished.origins.values()))
+    service = checkout.mesh.assignments[id_]
+    for each in request_history(checkout, id_):
+        was = earlier_assignment(each.before, service)
+        if was and image_data_versions(module_with_images(each.before, was)) == data.versions:
+            return copy_images(checkout, service, each.before, was)
+    return {}
+
+
+def _is_under_way(checkout: Checkout, status: MeshStatus, restore: PointRestore) -> bool:
+    """Return whether main has this request, and the nodes have neither finished nor given up on it."""
+    assignment = checkout.mesh.assignments[restore.assignment]
+    id_, request = assignment.id, assignment.restore
+    if request is None or request.point != restore.point.id:
+        return False
+    if set(request.only or (*restore.parts, *restore.skipped)) != set(restore.parts):
+        return False
+    if pending_restore(checkout.record, assignment):
+        return True
+    # The record lags behind the node.
+    has_ended = is_running(status, [id_]) or restore_phase(checkout, status, id_) is TransferPhase.ABORTED
+    return not has_ended and _requested_transfer(checkout, id_) is not None

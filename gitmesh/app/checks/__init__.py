@@ -1,0 +1,1 @@
+"""Validate a mesh, and plan and explain its changes."""

@@ -1,0 +1,63 @@
+"""Validate a mesh and collect its refusals and warnings."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.checks.edited_tags import edited_tag_warnings
+from gitmesh.app.checks.git_hints import gitignore_warnings, irreversible_refusals, with_history
+from gitmesh.app.checks.mesh_warnings import mesh_warnings
+from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
+from gitmesh.app.workspace.behind_main import merge_with_deployed
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.core.model.refusal import Refusal, sort_refusals
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.report.safe import safe
+
+
+class CheckedMesh(Struct, frozen=True):
+    """A checkout with its resolution and every refusal that would stop its deployment."""
+
+    checkout: Checkout
+    resolution: Resolution
+    refusals: tuple[Refusal, ...]
+
+    def warnings(self, *, working_tree: bool) -> tuple[Refusal, ...]:
+        """Return all warnings. For a `working_tree`, these include mesh files that git ignores."""
+        found = self.checkout.warnings  # also if the mesh is refused: an ignored file may be the cause
+        if working_tree:
+            found += tuple(gitignore_warnings(self.checkout))
+        if not self.refusals:
+            found += tuple(edited_tag_warnings(self.checkout))
+            found = sort_refusals([*found, *mesh_warnings(self.checkout, self.resolution)])
+        return found + plaintext_password_warnings(self.checkout.mesh)
+
+
+def check_checkout(checkout: Checkout) -> CheckedMesh:
+    """Resolve a checkout, and add the fixes that git history suggests to its refusals."""
+    resolution, refusals = checkout.resolve()
+    refusals = refusals or irreversible_refusals(checkout, merged=bool(checkout.on_branch))
+    return CheckedMesh(checkout, resolution, refusals and with_history(checkout, refusals))
+
+
+def open_to_check(repo: Path | None, revision: str | None, *, staged: bool) -> Checkout:
+    """Open `revision` as it is, or the index or working tree as if merged with the deployed commit.
+
+    If that merge conflicts, a branch that resolves is returned unmerged, so that it can still take commits.
+    """
+    checkout = open_mesh(repo, revision, staged=staged, quiet=True)
+    if revision is not None:
+        return checkout
+    if not staged and not checkout.refused:
+        checkout = checkout.fetched("; origin could not be fetched")
+    try:
+        return merge_with_deployed(checkout)
+    except CommandError as conflict:
+        if checkout.resolve()[1]:
+            raise
+        warn(safe(f"warning: {conflict.message}; checking this branch without merging ({conflict.command})"))
+        return checkout

@@ -1,0 +1,1 @@
+"""Generate each forge's CI files."""

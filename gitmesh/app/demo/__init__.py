@@ -1,0 +1,1 @@
+"""`gitmesh demo`: a mesh in one folder, whose containers run as local processes."""

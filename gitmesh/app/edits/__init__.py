@@ -1,0 +1,1 @@
+"""Build edits to the mesh files, and write them to the clone."""

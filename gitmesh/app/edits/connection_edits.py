@@ -1,0 +1,100 @@
+"""Set an assignment's `connects` and `outbound` keys from the command line."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gitmesh.app.edits.assignment_draft import AssignmentDraft, draft_edit
+from gitmesh.app.edits.save_edits import MeshEdit
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.address_range import address_range_problem
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.isolation import NO_OUTBOUND, Isolation
+from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.model.reference import references
+from gitmesh.core.resolve.connections import target_problem
+
+_KEYS = ("connects", "connects+", "connects-", "outbound", "outbound+", "outbound-")
+_EVERYWHERE = ("0.0.0.0/0", "::/0")
+
+
+def is_connection_key(module: Module, key: str) -> bool:
+    """Return whether `set` treats `key` as one of these keys. A requirement with that name has priority."""
+    return key in _KEYS and key not in module.requires
+
+
+def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> MeshEdit:
+    """Return an edit that sets a list, changes it if `key` ends in `+` or `-`, or removes it for None."""
+    mesh, name = draft.checkout.mesh, key.rstrip("+-")
+    assignment = mesh.assignments[id_]
+    if value is None or (key, value) == ("outbound", "any"):
+        draft.drop([name])
+        return draft_edit(draft, id_)
+
+    if (key, value) == ("outbound", NO_OUTBOUND):
+        draft.put([name], [])
+    elif key.endswith("-"):
+        current = assignment.connects if name == "connects" else assignment.outbound or ()
+        draft.put([name], _without_entries(name, current, value))
+    else:
+        entries = _valid_entries(mesh, name, value)
+        if key == "connects+":
+            entries = [*assignment.connects, *entries]
+        elif key == "outbound+":
+            entries = [*(_EVERYWHERE if assignment.outbound is None else assignment.outbound), *entries]
+        draft.put([name], list(dict.fromkeys(entries)))
+
+    notes = []
+    if name == "outbound" and mesh.isolation is Isolation.REPORT:
+        notes.append("warning: other traffic is only reported until mesh.yaml sets `isolation: enforce`")
+    if key == "outbound+" and assignment.outbound is None:
+        notes.append("warning: other addresses stay reachable; to allow only these, use `=` instead of `+=`")
+    if key == "outbound" and "route" in mesh.modules[assignment.module].provides:
+        notes.append("warning: certificates from an authority outside these ranges cannot be renewed")
+    if key == "outbound" and _uses_external_sign_on(draft.checkout, id_):
+        notes.append("warning: sign-on fails unless `outbound` includes the identity provider's addresses")
+    return draft_edit(draft, id_, notes)
+
+
+def _uses_external_sign_on(checkout: Checkout, id_: str) -> bool:
+    """Return whether the service is or uses an OpenID Connect provider that has no site in the mesh."""
+    resolution, _ = checkout.resolve()
+    services = {id_}
+    for each in resolution.bindings.values():
+        if each.consumer.id == id_ and each.contract.name == "oidc":
+            services.add(each.by)
+    for service in services:
+        module = checkout.mesh.modules[module_of(service)]
+        if provision := module.provides.get("oidc"):
+            routes = {name for name, each in module.requires.items() if each.contract == "route"}
+            if not any(each.requirement in routes for each in references(provision.serves.get("issuer", ()))):
+                return True
+    return False
+
+
+def _split_entries(value: Json) -> list[str]:
+    """Return the items of a list, or of text with commas."""
+    items = value if isinstance(value, list) else str(value).strip("[]").split(",")
+    return [str(each).strip() for each in items]
+
+
+def _without_entries(name: str, current: Sequence[str], value: Json) -> list[str]:
+    removed = _split_entries(value)
+    for entry in removed:
+        if entry not in current:
+            raise UsageError(f"`{name}` has no entry `{entry}`; its entries: {', '.join(current) or 'none'}")
+    return [each for each in current if each not in removed]
+
+
+def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
+    entries = _split_entries(value)
+    for entry in entries:
+        if not entry:
+            raise UsageError(f"`{name}` has an empty entry\n  to remove the key, pass --unset {name}")
+        if name == "outbound" and (problem := address_range_problem(entry)):
+            raise UsageError(f"outbound: `{entry}`: {problem}\n  or pass outbound=none or outbound=any")
+        if name == "connects" and (found := target_problem(mesh, entry)):
+            message, fix = found
+            raise UsageError(f"connects: `{entry}`: {message}\n  {fix.text}")
+    return entries

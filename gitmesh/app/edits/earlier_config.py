@@ -1,0 +1,241 @@
+"""Give one service its configuration from an earlier commit, in memory (G6).
+
+Only the module and the keys listed here are restored. Trust roots, node keys, secrets, requests and the state
+of a service or its data therefore never go back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from gitmesh.app.edits.assignment_draft import AssignmentDraft
+from gitmesh.app.edits.image_edits import earlier_pins, put_images
+from gitmesh.app.edits.save_edits import Changes, edit_errors
+from gitmesh.app.errors import RefusedError
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.shared_files import changed_modules
+from gitmesh.repo.load.catalogues import FILE as PINS
+from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.repo.yaml.strict import strictly_equal
+
+_Keys = tuple[str, ...]
+_ASSIGNMENT_MAPS = ("values", "place", "images")
+_ASSIGNMENT_KEYS = ("uses", "auto-use", "without", "grants", "connects", "outbound")
+_NODE_KEYS = ("labels", "ipv6")
+_MESH_KEYS = ("domain", "timezone", "behind-proxy")
+
+
+def config_paths(mesh: Mesh, service: Assignment) -> list[str]:
+    """Return the files and folders in which a commit can change the service's configuration."""
+    paths = {f"assignments/{service.node}/{service.module}.yaml", service.at.file}
+    paths.add(f"modules/{service.source_module}")
+    if module := mesh.modules.get(service.module):
+        paths.add(module.at.file.rpartition("/")[0])
+    paths.update(path for path, _ in _shared_settings(mesh, service))
+    return sorted(paths)
+
+
+def with_earlier_config(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
+    """Return `current` with the service configured as in `earlier`. Raises CommandError."""
+    result = _edited(current, _earlier_assignment(current, earlier, service))
+    result = _with_earlier_module(result, earlier, service)
+    added_pins = service.pins.keys() - earlier.mesh.assignments[service.id].pins.keys()
+    settings = list(_shared_settings(earlier.mesh, service))
+    settings += [(service.at.file, ("pins", name)) for name in sorted(added_pins)]
+    if result.resolve()[1]:  # a setting's effect on the service shows only once the mesh resolves
+        result = _restore_relevant(result, earlier, service, settings)
+    return _restore_relevant(result, earlier, service, settings)
+
+
+def _with_earlier_module(current: Checkout, earlier: Checkout, service: Assignment) -> Checkout:
+    """Restore the service's module, or only its images if that spares the module's other users."""
+    restored = _edited(current, _earlier_module(current, earlier, service.source_module))
+    changed = changed_modules(current.mesh, restored.mesh)
+    if service.module not in changed:
+        return current
+    users = current.services_running(service.source_module)
+    protected = [each.id for each in _protected_services(current.mesh, service) if each.module in changed]
+    if not protected and not any(each.instance_of or each.images for each in (service, *users)):
+        return restored
+    pins = None
+    if all(service.module in each.mesh.modules for each in (current, earlier)):
+        service, was = current.mesh.assignments[service.id], earlier.mesh.assignments[service.id]
+        pins = earlier_pins(current.mesh, service, earlier.mesh, was)
+    if pins is None:
+        if protected:
+            raise RefusedError(
+                f"{service.id} needs its earlier module, which would also change {protected[0]}\n"
+                f"to change both, revert the edit of `{service.source_module}` with git"
+            )
+        return restored
+    pinned = _edited(current, put_images(current, service, pins))
+    if protected or (service.instance_of and users[1:]):
+        return pinned
+    return restored if service_differs(pinned, restored, service.id) else pinned
+
+
+def _protected_services(mesh: Mesh, service: Assignment) -> list[Assignment]:
+    """Return the services that a rollback outside production must not change: other environments'."""
+    if service.environment == PRODUCTION or service.shared:
+        return []
+    return [each for each in mesh.assignments.values() if each.environment != service.environment]
+
+
+def _changes_protected(one: Checkout, other: Checkout, service: Assignment) -> bool:
+    """Return whether a protected service may differ, except shared providers that only adjust."""
+    if not (protected := _protected_services(one.mesh, service)):
+        return False
+    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
+    if old_refusals or new_refusals:
+        return True
+    plan = plan_mesh(before, after)
+    readers = {each.assignment for cause in plan.causes for each in cause.touches}
+    return not plan.affected.isdisjoint(
+        each.id for each in protected if each.id in readers or not each.shared
+    )
+
+
+def _restore_relevant(
+    result: Checkout, earlier: Checkout, service: Assignment, settings: Iterable[tuple[str, _Keys]]
+) -> Checkout:
+    """Restore each setting, unless the service ignores it or the mesh has come to depend on it."""
+    for path, keys in settings:
+        trial = _with_earlier_setting(result, earlier, path, keys)
+        if service_differs(result, trial, service.id) and (result.resolve()[1] or not trial.resolve()[1]):
+            is_own = path == service.at.file or keys == ("environments", service.environment)
+            if is_own or not _changes_protected(result, trial, service):
+                result = trial
+    return result
+
+
+def _with_earlier_setting(current: Checkout, earlier: Checkout, path: str, keys: _Keys) -> Checkout:
+    blob = earlier.files.get(path)
+    if keys:
+        blob = _restore_keys(path, current.files.get(path), blob, [keys])
+    return _edited(current, {path: blob})
+
+
+def kept_shared_files(restored: Checkout, earlier: Checkout, service: Assignment) -> list[str]:
+    """Return the files whose later edits still apply to the service, for other environments' sake."""
+    if not _protected_services(restored.mesh, service):
+        return []
+    kept = set()
+    for path, keys in _shared_settings(earlier.mesh, service):
+        if service_differs(restored, _with_earlier_setting(restored, earlier, path, keys), service.id):
+            kept.add(path)
+    return sorted(kept)
+
+
+def keeps_module_edits(restored: Checkout, earlier: Checkout, service: Assignment) -> bool:
+    """Return whether the service would run differently with its earlier module."""
+    reverted = _edited(restored, _earlier_module(restored, earlier, service.source_module))
+    is_edited = service.module in changed_modules(restored.mesh, reverted.mesh)
+    return is_edited and service_differs(restored, reverted, service.id)
+
+
+def service_differs(one: Checkout, other: Checkout, id_: str) -> bool:
+    """Return whether two versions of the mesh run the service differently, or have different refusals."""
+    if one is other:
+        return False
+    (before, old_refusals), (after, new_refusals) = one.resolve(), other.resolve()
+    if old_refusals or new_refusals:
+        return old_refusals != new_refusals
+    return id_ in plan_mesh(before, after).affected
+
+
+def _edited(checkout: Checkout, changes: Changes) -> Checkout:
+    """Apply `changes`. If they change nothing, keep the checkout with its cached resolution."""
+    return checkout.with_files(changes) if checkout.differing(changes) else checkout
+
+
+def _shared_settings(mesh: Mesh, service: Assignment) -> Iterator[tuple[str, _Keys]]:
+    """Yield the file and keys of each shared setting that the service may read. No keys mean the file."""
+    if module := mesh.modules.get(service.module):
+        contracts = {*module.provides, *(each.contract for each in module.requires.values())}
+        for name in sorted(contracts):
+            yield f"contracts/{name}.yaml", ()
+            for key in choice_keys(mesh, service, name):
+                yield "mesh.yaml", ("choose", key)
+                yield f"choose.d/{key}.yaml", (key,)
+    for key in _NODE_KEYS:
+        yield f"nodes/{service.node}.yaml", (key,)
+    yield f"values/{service.source_module}.yaml", ("environments", service.environment)
+    for key in _MESH_KEYS:
+        yield "mesh.yaml", (key,)
+    yield f"values/{service.source_module}.yaml", ("mesh",)
+    if node := mesh.nodes.get(service.node):
+        for label in node.labels:
+            yield f"values/{service.source_module}.yaml", ("labels", label)
+
+
+def choice_keys(mesh: Mesh, service: Assignment, contract: str) -> list[str]:
+    """Return the keys under `choose` that can select the service's provider of `contract`."""
+    labels = mesh.nodes[service.node].labels if service.node in mesh.nodes else ()
+    return [contract, *(f"{contract}.{label}" for label in labels)]
+
+
+def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignment) -> Changes:
+    """Return the service's assignment or spread file with its earlier settings."""
+    was = earlier.mesh.assignments[service.id]
+    if service.spread and service.spread == was.spread:
+        path = service.at.file
+        new, old = current.files[path], earlier.files[path]
+    else:
+        draft = AssignmentDraft.of(current, service.module, service.node)
+        path, new = draft.path, draft.blob
+        old = AssignmentDraft.of(earlier, service.module, service.node).blob
+    entries: set[_Keys] = {(key,) for key in _ASSIGNMENT_KEYS}
+    for section in _ASSIGNMENT_MAPS:
+        for blob in (new, old):
+            entries.update((section, name) for name in _value_at(path, blob, [section]) or ())
+    # A pin that has followed its provider to another node stays.
+    entries |= {("pins", name) for name, by in was.pins.items() if by in current.mesh.assignments}
+    restored = _restore_keys(path, new, old, sorted(entries))
+    if restored == new:
+        return {}
+    if was.spread and not service.spread:
+        assignment = current.with_files({path: restored}).mesh.assignments.get(service.id)
+        from_spread = current.with_files({path: None}).mesh.assignments.get(service.id)
+        if assignment and from_spread == replace(assignment, at=was.at, spread=was.spread):
+            return {path: None}
+    return {path: restored}
+
+
+def _earlier_module(current: Checkout, earlier: Checkout, name: str) -> Changes:
+    """Return a module's earlier files. A vendored one brings its whole catalogue, which has one digest."""
+    changes = _earlier_folder(current, earlier, f"modules/{name}/")
+    for catalogue in earlier.mesh.catalogues:
+        if _earlier_folder(current, earlier, f"catalogue/{catalogue}/modules/{name}/"):
+            changes |= _earlier_folder(current, earlier, f"catalogue/{catalogue}/")
+            pins = changes.get(PINS, current.files.get(PINS))
+            changes[PINS] = _restore_keys(PINS, pins, earlier.files[PINS], [(catalogue,)])
+    return changes
+
+
+def _earlier_folder(current: Checkout, earlier: Checkout, folder: str) -> dict[str, bytes | None]:
+    paths = (path for path in (*current.files, *earlier.files) if path.startswith(folder))
+    return current.differing({path: earlier.files.get(path) for path in paths})
+
+
+def _restore_keys(path: str, blob: bytes | None, old: bytes | None, entries: Iterable[_Keys]) -> bytes | None:
+    """Return `blob` with the values that `old` has at `entries`. None is a missing file."""
+    if blob == old:
+        return blob
+    for keys in entries:
+        value = _value_at(path, old, keys)
+        if not strictly_equal(value, _value_at(path, blob, keys)):
+            with edit_errors(path):
+                blob = drop(blob or b"", keys) if value is None else put(blob or b"", keys, value)
+    return None if old is None and not _value_at(path, blob, ()) else blob
+
+
+def _value_at(path: str, blob: bytes | None, keys: Sequence[str]) -> Json:
+    value, _ = read(path, blob or b"")
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value

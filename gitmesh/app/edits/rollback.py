@@ -1,0 +1,300 @@
+"""Find a service's previous deployed configuration, and judge whether returning to it is safe (G6)."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.checks.plan import PlannedChange, plan_checkout
+from gitmesh.app.edits.earlier_config import (
+    choice_keys,
+    config_paths,
+    keeps_module_edits,
+    kept_shared_files,
+    service_differs,
+    with_earlier_config,
+)
+from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.save_edits import Changes, MeshEdit
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.workspace.arguments import require_assignment
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.core.model.mesh import Assignment, Mesh, Module
+from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.core.resolve.choose import follows_choose
+from gitmesh.repo.git.approved_commit import deployed_commits
+from gitmesh.repo.git.history import distinct_versions
+
+_MOVES = (Verb.MOVE_DATA, Verb.MOVE_DIRECTORY)
+_DATA_RISKS = (Verb.UPGRADE_DATA, Verb.BEGIN_EMPTY, Verb.DROP_VOLUME, Verb.CANCEL_TRANSFER)
+
+
+class Rollback(Struct, frozen=True, kw_only=True):
+    """The unsaved `edit` that returns `service` to its configuration at `commit`."""
+
+    service: str
+    commit: str
+    description: str
+    """The commit's short ID, date and subject."""
+    edit: MeshEdit
+    change: PlannedChange
+    others: Sequence[str]
+    """The other services that the edit changes."""
+    cautions: Sequence[str]
+    """The consequences that the operator must confirm."""
+    is_serving_previous: bool
+    """Whether the node kept or restored a version from before the change that is undone."""
+
+
+class _Version(Struct, frozen=True):
+    """An `earlier` commit, and the working tree with the service `restored` from that commit."""
+
+    earlier: Checkout
+    restored: Checkout
+
+
+def plan_rollback(checkout: Checkout, name: str, to: str | None, on_previous: Collection[str]) -> Rollback:
+    """Plan a service's return to the revision `to` (default: its previous deployed configuration).
+
+    The services `on_previous` already serve a version from before the deployed one.
+    Raises CommandError, RepoError, and UnresolvedCommitError if the mesh refuses that configuration.
+    """
+    _check_not_removed(checkout.require_settings(), name)
+    service = require_assignment(checkout, name)
+    cautions: list[str] = []
+    if to is None:
+        version, cautions = _choose_version(checkout, service)
+    else:
+        version = _version_at(checkout, service, to, across_moves=True)
+        on_previous = ()  # the commit may be older than the version that is serving
+    changes = _changes_between(checkout, version.restored)
+    if changes and has_uncommitted(checkout.folder, *changes):
+        raise CommandError(
+            f"rolling back {service.id} would overwrite uncommitted edits; nothing was written",
+            f"git stash push --include-untracked -- {shlex.join(changes)}",
+        )
+    _check_data_versions(version.restored, service)
+    change = plan_checkout(checkout.preview(changes), None)
+    others = _other_services(checkout, version.restored, change.plan, service.id)
+    if others:
+        cautions.append(f"this also changes {', '.join(others)}")
+    if changes:
+        cautions += _data_cautions(change, [service.id, *others], on_previous)
+        cautions += _lasting_changes(version, service)
+    up_to_date = {service.at.file: checkout.files[service.at.file]}
+    commit = version.earlier.commit
+    assert commit is not None
+    return Rollback(
+        service=service.id,
+        commit=commit,
+        description=git_output(checkout.folder, "log", "-1", "--format=%h (%cs, %s)", commit) or commit,
+        edit=MeshEdit(checkout, changes or up_to_date, [service.id, *others]),
+        change=change,
+        others=others,
+        cautions=cautions,
+        is_serving_previous=service.id in on_previous,
+    )
+
+
+def _check_not_removed(checkout: Checkout, name: str) -> None:
+    """Raise RefusedError if a commit removed the service. `gitmesh add` would lose its settings."""
+    if checkout.assignments_of(module_of(name)):
+        return
+    pattern = f"assignments/{node_of(name) or '*'}/{module_of(name)}.yaml"
+    last_deletion = ("log", "-1", "--diff-filter=D", "--name-only", "--format=%h")
+    if found := git_output(checkout.folder, *last_deletion, "--", pattern):
+        commit, *paths = found.split()
+        if checkout.files.keys().isdisjoint(paths):
+            restore = shlex.join(("git", "restore", f"--source={commit}~", *(f":/{path}" for path in paths)))
+            raise RefusedError(
+                f"{name} was removed in {commit}; to add it again with its settings, restore its assignment",
+                f"{restore} && gitmesh sync --commit",
+            )
+
+
+def _choose_version(checkout: Checkout, service: Assignment) -> tuple[_Version, list[str]]:
+    """Return the latest deployed version that differs from the working tree, and any doubts about it."""
+    deployed = deployed_commits(checkout.folder, checkout.mesh.branch)
+    commits = distinct_versions(checkout.folder, deployed, config_paths(checkout.mesh, service))
+    previous = _next_version(checkout, service, commits)
+    try:
+        older = _next_version(previous.restored, service, commits)
+    except CommandError:
+        older = None
+    is_deployed = previous.earlier.commit == deployed[0]
+    doubts = ["origin could not be fetched, so later deployments may exist"] if checkout.fetch_failed else []
+    if older and not service_differs(checkout, older.restored, service.id):
+        if is_deployed:  # repeating the command must not cancel a rollback that is on its way
+            return _Version(older.earlier, checkout), []
+        doubts.append("this configuration was already rolled back once; to go further back, pass --to COMMIT")
+    elif is_deployed:
+        doubts.append(f"the latest change to {service.id} is not deployed, and only that change is undone")
+    return previous, doubts
+
+
+def _next_version(checkout: Checkout, service: Assignment, commits: Iterator[str]) -> _Version:
+    """Consume `commits` up to the first that configures the service differently. Raises CommandError."""
+    for commit in commits:
+        version = _version_at(checkout, service, commit)
+        if service_differs(checkout, version.restored, service.id):
+            return version
+    if checkout.resolve()[1]:
+        raise RefusedError("the mesh has problems that this rollback cannot fix", "gitmesh check")
+    if git_output(checkout.folder, "rev-parse", "--is-shallow-repository") == "true":
+        raise CommandError("this shallow clone lacks the earlier deployments", "git fetch --unshallow")
+    raise _no_earlier_error(service)
+
+
+def _version_at(
+    checkout: Checkout, service: Assignment, revision: str, *, across_moves: bool = False
+) -> _Version:
+    earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
+    if service.id in earlier.mesh.assignments:
+        return _Version(earlier, with_earlier_config(checkout, earlier, service))
+    for each in earlier.assignments_of(service.module):
+        if each.id not in mesh.assignments and each.node in mesh.nodes:
+            if not across_moves:
+                raise RefusedError(
+                    f"{service.id} ran on {each.node} before, and a rollback does not move services\n"
+                    f"to run an earlier configuration on {service.node}, pass --to COMMIT",
+                    f"gitmesh move {service.id} {each.node}",
+                )
+            moved = _as_if_moved(earlier, each, checkout, service)
+            if service.id in moved.mesh.assignments:
+                return _Version(moved, with_earlier_config(checkout, moved, service))
+    raise _no_earlier_error(service)
+
+
+def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service: Assignment) -> Checkout:
+    """Return `earlier` with the assignment `was` on the service's node, which may have joined later."""
+    node_file = f"nodes/{service.node}.yaml"
+    changes = rename_in_files(earlier, {was.id: service.id})
+    changes[node_file] = current.files.get(node_file)
+    return replace(earlier.with_files(changes), commit=earlier.commit)
+
+
+def _no_earlier_error(service: Assignment) -> RefusedError:
+    shared = (
+        "\nto undo an edit of a file that this instance shares, revert it with git"
+        if service.instance_of
+        else ""
+    )
+    return RefusedError(
+        f"{service.id} has no earlier deployed configuration\n"
+        f"a rollback does not undo an addition, a rename, a stop, a restore or a secret's new value{shared}"
+    )
+
+
+def _changes_between(old: Checkout, new: Checkout) -> Changes:
+    return old.differing({path: new.files.get(path) for path in sorted({*old.files, *new.files})})
+
+
+def _check_data_versions(restored: Checkout, service: Assignment) -> None:
+    """Raise RefusedError if the earlier image cannot read the service's upgraded data."""
+    for each in restored.resolve()[1]:
+        if each.code is Code.UPGRADE_UNSAID and _is_about(each.subject, service.id):
+            raise RefusedError(
+                f"{service.id}: {each.message}\n"
+                "the data must go back with the image, which needs a restore point from before the upgrade\n"
+                f"if you have none, or the data was not migrated, see `gitmesh explain {each.code}`",
+                f"gitmesh restore {service.id} --at TIME",
+            )
+
+
+def _is_about(subject: str, id_: str) -> bool:
+    """Return whether `subject` is the assignment `id_`, or one of its requirements or containers."""
+    return subject == id_ or subject.startswith((f"{id_}.", f"{id_} "))
+
+
+def _other_services(checkout: Checkout, restored: Checkout, from_deployed: MeshPlan, id_: str) -> list[str]:
+    """Return the other services that change, except providers that only adjust to the service `id_`."""
+    (before, refusals), (after, _) = checkout.resolve(), restored.resolve()
+    # The plan from the deployed commit would include other people's undeployed changes.
+    plan = from_deployed if refusals else plan_mesh(before, after)
+    providers = {*before.record.of(id_).providers.values(), *after.record.of(id_).providers.values()}
+    for cause in plan.causes:
+        providers -= {each.assignment for each in cause.touches}
+    return sorted(each for each in plan.affected - providers - {id_} if module_of(each) != "mesh")
+
+
+def _data_cautions(
+    change: PlannedChange, services: Collection[str], on_previous: Collection[str]
+) -> Iterator[str]:
+    """Yield the risks to the data of `services`. Raises RefusedError if the plan would move their data."""
+    for id_ in services:
+        for step in _steps_of(change.plan, id_):
+            if step.verb in _MOVES:
+                raise RefusedError(
+                    f"the data of {id_} was stored elsewhere before, and a rollback does not move data\n"
+                    "to move it back, use `gitmesh place` for a directory or `gitmesh pin` for a database"
+                )
+            if step.verb in _DATA_RISKS:
+                yield "; ".join((f"the data of {id_} is affected: {step.verb} {step.subject}", *step.why))
+        if id_ in on_previous:
+            continue  # an earlier image already runs on this data
+        deployed, restored = (_running_module(each.mesh, id_) for each in (change.base, change.head))
+        recorded = change.base.record.of(id_)
+        has_data = recorded.places or recorded.resources
+        if has_data and deployed and restored and _replaces_migrating_image(deployed, restored):
+            yield (
+                f"if the current image has migrated the data of {id_}, the earlier image may damage it; "
+                f"to reset both instead, which discards newer data, run: gitmesh restore {id_} --at TIME"
+            )
+
+
+def _running_module(mesh: Mesh, id_: str) -> Module | None:
+    service = mesh.assignments.get(id_)
+    return module_with_images(mesh, service) if service and service.module in mesh.modules else None
+
+
+def _steps_of(plan: MeshPlan, id_: str) -> Iterator[Step]:
+    yield from (each for each in plan.kept if _is_about(each.subject, id_))
+    for planned in plan.nodes.get(node_of(id_), ()):
+        if planned.assignment == id_:
+            yield from planned.steps
+
+
+def _replaces_migrating_image(deployed: Module, restored: Module) -> bool:
+    """Return whether an image goes whose module has no `upgrade` or `rollback` rule to vouch for that."""
+    images = {each.image for each in restored.containers.values()}
+    for each in deployed.containers.values():
+        policy = each.plain.get("rollback")
+        is_safe = policy == "always" or (policy is None and each.upgrade is not None)
+        if each.image not in images and not is_safe:
+            return True
+    return False
+
+
+def _lasting_changes(version: _Version, service: Assignment) -> Iterator[str]:
+    """Yield the later changes that stay, because the operator may have meant to undo one of them."""
+    then, now = version.earlier.mesh, version.restored.mesh
+    if service.restore and service.restore != then.assignments[service.id].restore:
+        yield f"the data of {service.id} was restored since, and stays as it is"
+    if keeps_module_edits(version.restored, version.earlier, service):
+        yield f"later edits of the module `{service.source_module}` still apply, except for its images"
+    for path in kept_shared_files(version.restored, version.earlier, service):
+        yield f"later edits of {path} still apply, because other services depend on them"
+    resolution = version.restored.resolve()[0]
+    for binding in resolution.bindings.values():
+        if binding.consumer.id != service.id or not follows_choose(binding.rule):
+            continue
+        contract = binding.requirement.contract
+        if any(then.choose.get(key) != now.choose.get(key) for key in choice_keys(now, service, contract)):
+            fix = f"gitmesh choose {contract} PROVIDER"
+            yield f"the provider {binding.by} was chosen since, and stays; to change it, run: {fix}"
+    for secret in resolution.secrets.values():
+        if secret.assignment != service.id:
+            continue
+        if secret.handed and then.handed.get(secret.handed) != now.handed.get(secret.handed):
+            fix = f"gitmesh hand {secret.handed}"
+            yield f"the secret {secret.handed} keeps its newer value; to supply the old value, run: {fix}"
+        elif now.rotations.get(secret.id, 0) > then.rotations.get(secret.id, 0):
+            yield f"the secret {secret.id} was rotated since, and keeps its new value"

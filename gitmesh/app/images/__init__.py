@@ -1,0 +1,1 @@
+"""Look up, pin, update and promote the images of a mesh's modules."""

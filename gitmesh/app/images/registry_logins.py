@@ -1,0 +1,75 @@
+"""Read image registry credentials from the vault. This requires root access to the vault's node."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.declaration import SecretHole, holes
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.mesh_registry import NODE_LOGIN
+from gitmesh.images.registry import RegistryWithLogin, RemoteRegistries, why_unavailable
+from gitmesh.repo.git.run import RepoError
+from gitmesh.trust.secret import Secret
+
+
+def with_logins(checkout: Checkout) -> Mesh:
+    """Return the checkout's mesh with registries that fetch their login from the vault on first use.
+
+    If this machine has no skopeo, the registries are queried from the vault's node.
+    """
+    if isinstance(checkout.mesh.registries, RemoteRegistries):
+        return checkout.mesh
+    known: dict[str, Secret | None] = {}
+    lock = threading.Lock()
+
+    def login(host: str) -> Secret | None:
+        with lock:
+            if host not in known:
+                known[host] = _read_registry_login(checkout, host)
+            return known[host]
+
+    private = {
+        host: RegistryWithLogin(each.mirror, each.credential, each.assignment, login=partial(login, host))
+        for host, each in checkout.mesh.registries.items()
+        if each.has_login
+    }
+    registries = {**checkout.mesh.registries, **private}
+    if why_unavailable(registries):
+        from gitmesh.app.images.remote_skopeo import through_vault_node
+
+        return replace(checkout.mesh, registries=through_vault_node(checkout.folder, registries))
+    return replace(checkout.mesh, registries=registries)
+
+
+def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:
+    """Return the deployed credential for the registry `host`, or None if it cannot be read.
+
+    The mirror must match the deployed one, or a branch could send the password to another server.
+    """
+    # Imported late because most registries need no login.
+    from gitmesh.app.nodes.site import read_secret
+    from gitmesh.app.remote.access import route_to
+    from gitmesh.app.status.mesh_status import fetch_published
+
+    with suppress(CommandError, RepoError):
+        published = fetch_published(checkout.folder, None)
+        for declaration in published.declarations().values():
+            deployed = declaration.registries.get(host)
+            if deployed is None or deployed.mirror != checkout.mesh.registries[host].mirror:
+                continue
+            for hole in holes(deployed.credential or ""):
+                if isinstance(hole, SecretHole):
+                    vault = published.head.trusted.root.roles.vault.node
+                    warn(f"requesting the registry login for {host} from the vault on {vault}")
+                    secret = read_secret(route_to(vault, checkout.folder), hole.secret)
+                    if secret is not None and deployed.assignment:
+                        return Secret(f"{NODE_LOGIN}:".encode() + secret.reveal())
+                    return secret
+    return None

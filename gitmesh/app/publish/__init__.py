@@ -1,0 +1,1 @@
+"""Commit a command's changes, and push them to main or open a pull request."""

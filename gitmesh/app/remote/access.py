@@ -1,0 +1,300 @@
+"""Find the route to a node: the operator's SSH login, or none if this machine is the node."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import re
+import shlex
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.log import warn
+from gitmesh.app.names import matching_ids, select_id
+from gitmesh.core.model.ids import module_of, node_of
+
+if TYPE_CHECKING:
+    from gitmesh.app.workspace.checkout import Checkout
+    from gitmesh.core.model.declaration import Declaration
+    from gitmesh.core.model.mesh import Node
+
+HERE = "."
+"""The host name that means this machine."""
+_PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
+"""Host names from node files that are safe for ssh, which passes jump hosts to a shell."""
+
+
+class Route(Struct, frozen=True):
+    """An SSH destination, which may be `HERE`, and an optional jump host."""
+
+    host: str
+    jump: str = ""
+
+    def ssh(self, *options: str) -> list[str]:
+        """Return the ssh arguments that precede the remote command."""
+        return ["ssh", *options, *(("-J", self.jump) if self.jump else ()), "--", self.host]
+
+    @property
+    def command_line(self) -> str:
+        """Return the ssh command as an operator would type it."""
+        return shlex.join(word for word in self.ssh() if word != "--")
+
+
+class Target(Struct, frozen=True):
+    """The name of an assignment or module, and the route to the node that runs it."""
+
+    name: str
+    route: Route
+
+    @classmethod
+    def of(cls, name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Target:
+        """Locate the node that runs `name`. Raises `CommandError` and `RepoError`.
+
+        A module name is looked up in the current deployment, except on a node outside a clone.
+        """
+        if on is not None or root != Path("/"):
+            return cls(name, Route(on or HERE))
+        if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
+            from gitmesh.app.status.mesh_status import fetch_published
+
+            deployed = fetch_published(repo, credentials).record.assignments
+            name = select_id(name, deployed, "deployed service", fix="gitmesh status")
+        elif "@" in name and (repo or in_a_clone()):
+            _check_against_clone(name, repo)
+        return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
+
+
+def names_service(name: str, root: Path, repo: Path | None) -> bool:
+    """Return whether `name`, which may be a node or a service, is a service. A node takes precedence."""
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    if "@" in name:
+        return True
+    if repo is None and not in_a_clone():
+        return this_node(root) not in ("", name)
+    mesh = open_mesh(repo, quiet=True).mesh
+    return name not in mesh.nodes and bool(matching_ids(name, mesh.assignments))
+
+
+def _check_against_clone(id_: str, repo: Path | None) -> None:
+    """Raise `UsageError` if the node looks misspelt, and warn if the service is assigned elsewhere.
+
+    The node may run it all the same, because the node or this clone may be behind.
+    """
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    mesh, node = open_mesh(repo).mesh, node_of(id_)
+    if node not in mesh.nodes and (hint := did_you_mean(node, list(mesh.nodes))):
+        raise UsageError(
+            f"unknown node `{node}`{hint}", f"gitmesh … --on {node}  # if the node is not in this clone yet"
+        )
+    if id_ not in mesh.assignments and (others := matching_ids(module_of(id_), mesh.assignments)):
+        warn(f"warning: this clone assigns {module_of(id_)} elsewhere: {', '.join(others)}")
+
+
+def this_node(root: Path) -> str:
+    """Return this machine's node name, or "" if it is not enrolled or the name is unreadable."""
+    from gitmesh.host.node.installation import NotEnrolledError, read_installation
+
+    try:
+        return read_installation(root).node
+    except (NotEnrolledError, OSError):
+        return ""
+
+
+def route_to(node: str, repo: Path | None) -> Route:
+    """Return the default SSH route to a node, using the clone at `repo` or the current directory.
+
+    An unknown node is addressed by its name. Raises `CommandError` and `RepoError`.
+    """
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    needs_clone = node != this_node(Path("/")) and (repo or in_a_clone())
+    return route_in(open_mesh(repo) if needs_clone else None, node)
+
+
+def route_in(checkout: Checkout | None, node: str) -> Route:
+    """Return the default SSH route to a node, using a clone that is already loaded."""
+    if node == this_node(Path("/")):
+        return Route(HERE)
+    if checkout is None or node not in checkout.mesh.nodes:
+        return Route(node)
+    target = checkout.mesh.nodes[node]
+    if host := _direct_host(target, checkout):
+        return Route(host)
+    jump_nodes = (
+        each
+        for each in checkout.mesh.nodes.values()
+        if each.state != "revoked" and (each.public or each.endpoint or _hosts_origin(each, checkout))
+    )
+    jump = next(filter(None, (_direct_host(each, checkout) for each in jump_nodes)), None)
+    address = _root_destination(target.address)
+    return Route(address, jump) if address and jump else Route(node)
+
+
+def _direct_host(node: Node, checkout: Checkout) -> str | None:
+    """Return an SSH destination that needs no jump through another node, or None.
+
+    Prefer the user's SSH configuration, then the host used at enrolment, then the mesh's addresses.
+    """
+    from gitmesh.app.workspace.local_git import remembered_host
+
+    settings = ssh_settings(node.name)
+    if settings.get("hostname", node.name) != node.name:
+        return node.name
+    if node.keys and (host := remembered_host(checkout.folder, node.keys.sign)):
+        return host
+    if "proxyjump" in settings or "proxycommand" in settings:
+        return node.name
+    with suppress(OSError, UnicodeError):
+        socket.getaddrinfo(node.name, None)
+        return node.name
+    endpoint = (node.endpoint or "").rpartition(":")[0].strip("[]")
+    of_git = _git_host(checkout) if _hosts_origin(node, checkout) else None
+    return of_git or _root_destination(node.public) or _root_destination(endpoint)
+
+
+def _hosts_origin(node: Node, checkout: Checkout) -> bool:
+    """Return whether origin is on the node. The seat may still be held after a migration to a forge."""
+    assignments = (each for each in checkout.mesh.assignments.values() if each.node == node.name)
+    return not checkout.mesh.forge and any("mesh-git" in each.holds for each in assignments)
+
+
+def _git_host(checkout: Checkout) -> str | None:
+    """Return root's SSH destination on origin's host and port, or None if origin does not use SSH."""
+    from gitmesh.app.workspace.local_git import clone_origin_url
+
+    origin = clone_origin_url(checkout.folder) or ""
+    with suppress(ValueError):
+        url = urlsplit(origin if "://" in origin else f"ssh://{origin.partition(':')[0]}")
+        if url.scheme == "ssh":
+            return _root_destination(url.hostname, url.port)
+    return None
+
+
+def _root_destination(host: str | None, port: int | None = None) -> str | None:
+    """Return root@host in a form valid as SSH destination and jump host, or None for an unsafe host."""
+    if not host or not _PLAIN_HOST.fullmatch(host):
+        return None
+    if ":" in host:
+        return f"ssh://root@[{host}]:{port}" if port else f"ssh://root@[{host}]"
+    return f"ssh://root@{host}:{port}" if port else f"root@{host}"
+
+
+def ssh_settings(host: str) -> dict[str, str]:
+    """Return the user's SSH settings for `host` by lowercase keyword, or {} if ssh is not installed."""
+    try:
+        done = subprocess.run(
+            ["ssh", "-G", "--", host], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        )
+    except FileNotFoundError:
+        return {}
+    return dict(line.partition(" ")[::2] for line in done.stdout.splitlines())
+
+
+def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
+    """Return a cached function that maps a node to the prefix for running a command there as root."""
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.report.ssh_commands import SUDO_SHELL
+
+    clone = cache(lambda: open_mesh(repo) if repo or in_a_clone() else None)
+
+    @cache
+    def ssh(node: str) -> str:
+        route = route_in(None if node == this_node(Path("/")) else clone(), node)
+        if route.host == HERE:
+            return "sudo sh -c" if os.geteuid() else "sh -c"
+        if _needs_sudo(route, node):
+            return route.command_line + SUDO_SHELL
+        return (Route(f"root@{node}") if route.host == node else route).command_line
+
+    return ssh
+
+
+def _needs_sudo(route: Route, node: str) -> bool:
+    """Return whether the operator chose another login than root for the node."""
+    user = ssh_settings(route.host).get("user", "root")
+    is_default = route.host == node and user == getpass.getuser()
+    return user != "root" and not is_default
+
+
+def with_route(text: str, node: str, repo: Path | None) -> str:
+    """Replace `ssh NODE` in `text` with the ssh command that reaches the node's container engine."""
+    by_name = f"ssh {node} "
+    route = route_to(node, repo) if by_name in text else Route(HERE)
+    if route.host == HERE:
+        return text
+    if _needs_sudo(route, node):
+        text = re.sub(rf"({by_name}'?|\$\()(?=docker |podman )", r"\1sudo ", text)
+    return text.replace(by_name, f"{route.command_line} ")
+
+
+def in_a_clone() -> bool:
+    """Return whether the current directory or one of its parents has a mesh.yaml."""
+    return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
+
+
+@contextmanager
+def missing_ssh_errors() -> Iterator[None]:
+    """Convert `FileNotFoundError` into a `CommandError` that explains how to install ssh."""
+    try:
+        yield
+    except FileNotFoundError:
+        raise CommandError("ssh is not installed on this machine", "apt-get install openssh-client") from None
+
+
+@contextmanager
+def node_errors(command: str) -> Iterator[None]:
+    """Convert errors from this node's permissions, state, keys and containers into `CommandError`."""
+    from gitmesh.host.node.home import DamagedStateError
+    from gitmesh.host.node.installation import NotEnrolledError
+    from gitmesh.host.node.programs import ContainerError
+    from gitmesh.trust.keys import InvalidKeyError
+
+    try:
+        yield
+    except PermissionError as error:
+        raise CommandError(
+            f"{error.filename}: only the root user can access this path", f"sudo gitmesh {command} …"
+        ) from None
+    except (NotEnrolledError, DamagedStateError, InvalidKeyError, ContainerError) as error:
+        raise CommandError(str(error), "sudo gitmesh doctor") from None
+
+
+def local_declaration(root: Path) -> Declaration:
+    """Return the declaration that this node last accepted. Call it inside `node_errors`."""
+    from gitmesh.fsops import RootDir
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.state import StateStore
+    from gitmesh.trust.declaration_bytes import read_declaration
+
+    node = read_installation(root).node
+    with RootDir(root) as files:
+        accepted = StateStore(files).accepted()
+    if not accepted:
+        raise CommandError(f"{node} has not accepted a deploy yet", "sudo gitmesh pull")
+    return read_declaration(accepted["declaration.json"], accepted)
+
+
+def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
+    """Return this node's declaration and the ID of the assignment that `name` refers to."""
+    declaration, node = local_declaration(root), this_node(root)
+    if node_of(name) not in ("", node):
+        raise UsageError(f"{name} does not run on this machine, which is {node}")
+    elsewhere = f"gitmesh … {module_of(name)}@NODE  # if it runs on another node than {node}"
+    return declaration, select_id(name, declaration.assignments, "local service", fix=elsewhere)
+
+
+def require_running(declaration: Declaration, id_: str) -> None:
+    """Raise `CommandError` if the assignment is declared as stopped."""
+    if declaration.assignments[id_].stopped:
+        raise CommandError(f"{id_} is stopped", f"gitmesh resume {id_} --sync")

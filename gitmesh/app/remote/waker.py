@@ -1,0 +1,100 @@
+"""Start the pull or the controller's job on nodes now, over the operator's SSH login.
+
+This starts the same units as the timers, so nodes fetch and verify everything as usual.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
+from subprocess import DEVNULL, Popen
+from tempfile import TemporaryFile
+from threading import Event, Lock
+from time import monotonic
+
+from gitmesh.app.remote.access import route_in
+from gitmesh.app.remote.ssh import NO_PROMPTS, SshError, check_login, root_command
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.controller_job import CONTROLLER_UNITS
+from gitmesh.host.node.enrolment import SERVICE, START_PULL
+from gitmesh.host.node.home import REPORT_REQUEST
+from gitmesh.repo.git.run import SSH_KEEPALIVE
+
+START_DEPLOY = f"systemctl start --all '{CONTROLLER_UNITS}'"
+START_NEW_PULL = (
+    f'[ "$(systemctl is-active {SERVICE})" != activating ] || systemctl start {SERVICE}; {START_PULL}'
+)
+"""`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
+START_REPORTING_PULL = f"touch /{REPORT_REQUEST} 2>/dev/null; {START_NEW_PULL}"
+"""The pull also reports blocked connections, which otherwise wait for the hourly report."""
+MAX_CONNECTIONS = 8
+"""How many nodes work at once. By default, sshd on a git or jump host drops logins beyond ten at a time."""
+
+
+class Waker:
+    """Runs scripts on nodes in the background. Closing it disconnects, and systemd finishes the work.
+
+    A tag is the caller's identifier for a run. `finished` has the tag of each node's last completed run, and
+    `unreachable` has the error of each node on which SSH or sudo failed.
+    """
+
+    def __init__(self, checkout: Checkout) -> None:
+        self.finished: dict[str, Hashable] = {}
+        self.unreachable: dict[str, str] = {}
+        self.busy: set[str] = set()
+        self._route = cache(partial(route_in, checkout))
+        self._ended: dict[tuple[str, str, Hashable], float] = {}
+        self._children: dict[str, Popen[bytes]] = {}
+        self._pool = ThreadPoolExecutor(MAX_CONNECTIONS)
+        self._changed, self._lock, self._is_closed = Event(), Lock(), False
+
+    def wake(self, node: str, script: str = START_PULL, tag: Hashable = None, every: float = 3) -> None:
+        """Run `script` on the node, unless it is busy or ended that `tag` in the last `every` seconds."""
+        if node in self.busy or node in self.unreachable:
+            return
+        if monotonic() - self._ended.get((node, script, tag), -every) >= every:
+            self.busy.add(node)
+            self._pool.submit(self._run, node, script, tag)
+
+    def wait(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until a script ends."""
+        self._changed.wait(seconds)
+        self._changed.clear()
+
+    def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
+            for child in self._children.values():
+                child.terminate()
+        self._pool.shutdown(cancel_futures=True)
+
+    def _run(self, node: str, script: str, tag: Hashable) -> None:
+        try:
+            self._run_as_root(node, f"{script} || true")  # the node's report explains a failed unit
+            self.finished[node] = tag
+        except SshError as error:
+            self.unreachable[node] = error.reason
+        except OSError as error:
+            self.unreachable[node] = str(error)
+        finally:
+            self._ended[node, script, tag] = monotonic()
+            self.busy.discard(node)
+            self._changed.set()
+
+    def _run_as_root(self, node: str, script: str) -> None:
+        route = self._route(node)
+        command = root_command(route, ["sh", "-c", script], (*NO_PROMPTS, *SSH_KEEPALIVE))
+        # A shared connection would keep a pipe open after the client is terminated.
+        with TemporaryFile() as errors:
+            with self._lock:
+                if self._is_closed:
+                    return
+                # BatchMode does not apply to a jump host, but without a terminal it cannot prompt either.
+                child = self._children[node] = Popen(
+                    command, stdin=DEVNULL, stdout=DEVNULL, stderr=errors, start_new_session=True
+                )
+            if child.wait():
+                errors.seek(0)
+                check_login(route, child.returncode, errors.read())
+                raise ConnectionError(f"exit code {child.returncode}")

@@ -1,0 +1,273 @@
+"""Inspect both machines, and describe what a removal will do and what prevents it."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from gitmesh.app.nodes.install import parse_facts
+from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
+from gitmesh.app.remote.access import route_in
+from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remove_node.old_machine import OldMachine
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.declare.relay_spec import ssh_relays
+from gitmesh.core.model.behind_proxy import EDGE_SEAT
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import ProviderKind
+from gitmesh.core.model.preview import close_command
+from gitmesh.core.model.transfer import Storage
+from gitmesh.core.plan.public_changes import public_changes
+from gitmesh.core.resolve.bindings import Binding
+from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
+from gitmesh.report.plan import describe_public_change
+from gitmesh.trust.documents import FRESH_REF
+
+
+class MovingData(Struct, frozen=True):
+    """A directory's requirement ID, its paths on the old and new node, and its size in bytes."""
+
+    name: str
+    source: str
+    target: str
+    size: int
+
+
+class RemovalPreview(Struct, kw_only=True):
+    """The effects of a removal (schemas/node-remove.json). It cannot begin while there are `conflicts`."""
+
+    services: list[str] = []
+    roles: list[str] = []
+    data: list[MovingData] = []
+    left_behind: list[str] = []
+    interruptions: list[str] = []
+    public: list[str] = []
+    warnings: list[str] = []
+    conflicts: list[str] = []
+
+
+def preview_removal(removal: Removal) -> RemovalPreview:
+    """Return the effects of the remaining stages, without changing anything. Raises `CommandError`."""
+    preview = RemovalPreview(
+        services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
+    )
+    preview.public += dns_changes(removal)
+    if not removal.node.retired and OldMachine(removal).needs_tunnel:
+        preview.warnings.append(
+            f"you reach {removal.old} only through WireGuard, "
+            "so it is uninstalled before its retirement is merged or approved"
+        )
+    if not (removal.new and (removal.services or removal.roles or removal.merged)):
+        return preview
+    preview.conflicts += _node_conflicts(removal)
+    if preview.conflicts:
+        return preview
+
+    after = removal.with_services_moved()
+    preview.conflicts += _move_conflicts(removal, after)
+    changes = public_changes(removal.checkout.resolve()[0], after.resolve()[0])
+    preview.public += map(describe_public_change, changes)
+    preview.interruptions += _interruptions(removal)
+    preview.data += _measure_data(removal, after)
+    preview.conflicts += _space_conflicts(removal, preview.data)
+    preview.conflicts += _target_conflicts(removal, after, preview.data)
+    if GIT in removal.roles:
+        preview.conflicts += _git_conflicts(removal)
+        preview.public.append(f"the mesh's repository moves to {removal.new}, so other clones need a new URL")
+    for relay in ssh_relays(after.resolve()[0], removal.old):
+        preview.warnings.append(
+            f"{removal.old} will forward port {relay.port} for all clients that its firewall admits as input"
+        )
+    if removal.roles:
+        preview.warnings.append("--cancel works only until the commit that moves the roles is on main")
+    if len(removal.services) > len(PORTS):
+        ports = f"{GROUP_PORTS[0]}-{GROUP_PORTS[-1]}"
+        preview.warnings.append(f"a firewall on {removal.old} must admit {removal.new} to TCP ports {ports}")
+    return preview
+
+
+def dns_changes(removal: Removal) -> list[str]:
+    """Return what must point to the new node before the old one is retired."""
+    now = removal.checkout.resolve()[0]
+    changes = public_changes(removal.at_start().checkout.resolve()[0], now)
+    lines = list(map(describe_public_change, changes))
+    edge = now.holders.get(EDGE_SEAT, "")
+    if not lines and removal.old in (now.record.of(edge).forwarded_by or ()):
+        return [f"{removal.old} will stop forwarding visitors, so DNS must point to {node_of(edge)}"]
+    return lines
+
+
+def _node_conflicts(removal: Removal) -> Iterator[str]:
+    mesh = removal.checkout.mesh
+    old, new = removal.node, mesh.nodes[removal.new]
+    for node in (old, new):
+        if not node.is_member:
+            yield f"{node.name} is not enrolled, or has left the mesh"
+        elif node.state == "paused":
+            yield f"{node.name} is paused; run: gitmesh node resume {node.name}"
+    if new.successor:
+        yield f"{new.name} is being removed itself"
+    moving = (mesh.assignments[id_] for id_ in (*removal.services, *(id_ for id_, _ in removal.databases)))
+    for template in sorted({each.disposable.of for each in moving if each.disposable}):
+        yield f"a failing preview would stall the move; run: {close_command(template)} --sync"
+    for id_ in removal.services:
+        target = mesh.assignments.get(removal.target_of(id_))
+        keep_both = f"to keep both: gitmesh move {id_} OTHER-NODE --sync"
+        if target and target.environment != mesh.assignments[id_].environment:
+            yield f"{target.id} already exists in the environment `{target.environment}`; {keep_both}"
+        elif target:
+            yield (
+                f"{target.id} already exists, and each service on a node needs its own name; {keep_both}; "
+                f"to continue without the data of {id_}: {_removal_commands(removal, id_)}"
+            )
+    callers = [
+        each.name for each in mesh.nodes.values() if each.is_member and each.wireguard and not each.endpoint
+    ]
+    if old.endpoint and new.name in callers and len(callers) > 1:
+        yield (f"{', '.join(callers)} cannot connect; set `wireguard.endpoint` in nodes/{new.name}.yaml")
+
+
+def _removal_commands(removal: Removal, id_: str) -> str:
+    commands = []
+    for (consumer, name), binding in removal.checkout.resolve()[0].bindings.items():
+        if binding.by == id_ != consumer:
+            commands.append(f"gitmesh pin {consumer} {name} {removal.target_of(id_)}")
+            if binding.contract.keeps_content:
+                commands.append(f"gitmesh assign {consumer} --fresh {name}")
+    if commands:
+        commands.append("gitmesh sync --commit")
+    commands.append(f"gitmesh remove {id_}")
+    return " && ".join(commands)
+
+
+def _move_conflicts(removal: Removal, after: Checkout) -> Iterator[str]:
+    resolution, refusals = after.resolve()
+    for each in refusals:
+        yield "; ".join([f"{each.subject}: {each.message}", *(fix.text for fix in each.answers[:1])])
+    targets = {id_: id_ for id_, _ in removal.databases} | {
+        id_: removal.target_of(id_) for id_ in removal.services
+    }
+    for id_, target in () if refusals else targets.items():
+        entry = resolution.record.of(target)
+        if names := [*entry.moving, *entry.data_at]:
+            yield (
+                f"{id_} would be down until you copy {', '.join(names)}; finish its earlier move or upgrade, "
+                f"or move it first: gitmesh move {id_} {removal.new}"
+            )
+
+
+def _left_behind(removal: Removal) -> Iterator[str]:
+    record = removal.checkout.record
+    for each in removal.assignments:
+        if each.spread:
+            places = "".join(f", {path}" for path in record.of(each.id).places.values())
+            yield f"{each.id}, which belongs to a spread{places}"
+    for id_ in removal.merged:
+        yield f"{id_}, except for the data of its consumers, which moves to {removal.target_of(id_)}"
+    for binding in _host_bindings(removal.checkout, removal.services, "access"):
+        yield f"{binding.fields['location']}, which {binding.consumer.id} uses but gitmesh does not manage"
+    for id_, orphan in record.orphans.items():
+        if orphan.node == removal.old and orphan.kind == "directory":
+            yield f"{orphan.where}, the orphan {id_}"
+
+
+def _interruptions(removal: Removal) -> Iterator[str]:
+    moving = removal.services
+    if moving:
+        yield f"{', '.join(moving)}: stopped for the final copy and a restart"
+    for id_, entry in sorted(removal.checkout.record.assignments.items()):
+        if node_of(id_) != removal.old and (used := sorted({*entry.providers.values()} & {*moving})):
+            yield f"{id_}: without {', '.join(used)} during that time"
+    for (id_, name), server in sorted(removal.databases.items()):
+        yield f"{id_}: stopped while `{name}` is copied from {server} to {removal.target_of(server)}"
+    if GIT in removal.roles:
+        yield "git: rejects pushes while the repository is copied"
+    yield f"services whose secrets {removal.old} knew: restarted when these rotate"
+
+
+def _measure_data(removal: Removal, after: Checkout) -> Iterator[MovingData]:
+    parts = {}
+    for transfer in after.resolve()[0].record.transfers.values():
+        for part in transfer.spec.parts:
+            if transfer.spec.writer in removal.services and part.source.kind is Storage.DIRECTORY:
+                parts[f"{transfer.spec.writer}.{part.name}"] = part
+    commands = {
+        name: f"du -sB1 {shlex.quote(part.source.location)}/ | cut -f1" for name, part in parts.items()
+    }
+    sizes = _query(removal, removal.old, commands)
+    for name, part in sorted(parts.items()):
+        yield MovingData(name, part.source.location, part.target.location, int(sizes[name] or 0))
+
+
+def _space_conflicts(removal: Removal, data: list[MovingData]) -> Iterator[str]:
+    find_disk = (
+        'until test -e "$at"; do at=$(dirname "$at"); done; df -B1 --output=avail,target "$at" | tail -1'
+    )
+    disks = _query(
+        removal, removal.new, {each.name: f"at={shlex.quote(each.target)}; {find_disk}" for each in data}
+    )
+    needed, free = Counter[str](), {}
+    for each in data:
+        available, mount = disks[each.name].split(maxsplit=1)
+        needed[mount] += each.size
+        free[mount] = int(available)
+    for mount, size in needed.items():
+        if size > free[mount]:
+            yield f"{mount} on {removal.new} needs {(size - free[mount]) // 10**6 + 1:,} MB more free space"
+
+
+def _target_conflicts(removal: Removal, after: Checkout, data: list[MovingData]) -> Iterator[str]:
+    """Yield the conflicts with things on the new machine that the mesh does not know about."""
+    new, targets = removal.new, list(map(removal.target_of, removal.services))
+    tests = {}
+    for each in data:
+        path = shlex.quote(each.target)
+        problem = f"{each.target} on {new} contains other data; move that data away"
+        tests[problem] = f"test ! -e {path}/.gitmesh && ls {path} | grep -qvx lost+found"
+    for binding in _host_bindings(after, targets, "access", "device"):
+        location = str(binding.fields["location"])
+        problem = f"{binding.consumer.id} needs {location}; create, copy or mount it on {new}"
+        tests[problem] = f"test ! -e {shlex.quote(location)}"
+    for binding in _host_bindings(after, targets, "port"):
+        port, is_udp = binding.fields["port"], binding.requirement.asks.get("protocol") == "udp"
+        problem = f"{binding.consumer.id} needs port {port}; stop the program that uses it on {new}"
+        tests[problem] = f"ss -Hln{'u' if is_udp else 't'} sport {port} | grep -q ."
+    commands = {str(number): f"{test} && echo yes" for number, test in enumerate(tests.values())}
+    answers = _query(removal, new, commands).values()
+    yield from (problem for problem, answer in zip(tests, answers, strict=True) if answer)
+
+
+def _git_conflicts(removal: Removal) -> Iterator[str]:
+    checkout, new = removal.checkout, removal.new
+    route, repo = route_in(checkout, new), bare_repo(checkout.mesh.name)
+    if route.jump:
+        yield f"{new} needs direct SSH access to host git; set `public` in nodes/{new}.yaml"
+        return
+    for each in machine_conflicts(survey_first_node(route.host, checkout.mesh.name)):
+        yield f"{new}: {each.problem}; {each.fix}"
+    if _query(removal, new, {"deployed": f"git --git-dir={repo} for-each-ref {FRESH_REF}"})["deployed"]:
+        yield f"{repo} on {new} is an earlier repository of a mesh; move it away"
+    if (holder := find_holder(checkout, CONTROLLER)) and holder.node not in (removal.old, new):
+        yield f"git can move only to the controller's node; pass --to {holder.node}"
+
+
+def _host_bindings(checkout: Checkout, ids: list[str], *contracts: str) -> Iterator[Binding]:
+    for (id_, _), each in checkout.resolve()[0].bindings.items():
+        if (
+            id_ in ids
+            and each.requirement.kind is ProviderKind.HOST
+            and each.requirement.contract in contracts
+        ):
+            yield each
+
+
+def _query(removal: Removal, node: str, commands: dict[str, str]) -> dict[str, str]:
+    """Run shell commands on the node, and return the first line of each by the same key."""
+    script = "\n".join(f'echo "{key} $({command})"' for key, command in commands.items())
+    facts = parse_facts(ShellStep(route_in(removal.checkout, node), script).run())
+    return {key: facts[key][0] for key in commands}

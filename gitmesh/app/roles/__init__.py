@@ -1,0 +1,1 @@
+"""Give a machine the roles of git host, controller and vault."""

@@ -1,0 +1,195 @@
+"""Select the container or database for `gitmesh exec`, and run the command on this node.
+
+A database client runs in the container of its server, because an application's image rarely has one. The
+server's node already holds each consumer's login, so the password never leaves that node.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.names import candidates_hint, matching_ids, select_id
+from gitmesh.app.remote import access
+from gitmesh.core.model.declaration import ConsumerSpec, ContainerSpec, Declaration, ProvisionSpec
+from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.rotation import Phase
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
+from gitmesh.host.runtimes.container_exec import NotRunningError
+from gitmesh.host.runtimes.operator_exec import (
+    CLIENTS,
+    DatabaseLogin,
+    await_backup_pause,
+    run_database_client,
+    run_in_container,
+    run_in_new_container,
+)
+from gitmesh.host.runtimes.units import MeshOwner
+
+
+def exec_in_service(
+    root: Path, name: str, command: Sequence[str], *, container: str | None, user: str | None, terminal: bool
+) -> int:
+    """Run `command` (default: a shell) in a service's container. Raises `CommandError`."""
+    with access.node_errors("exec"):
+        declaration, id_ = access.local_assignment(root, name)
+    chosen = select_container(id_, declaration.assignments[id_].containers, container)
+    with access.node_errors("exec"), RootDir(root) as files:
+        serving = StateStore(files).slots(id_).get(chosen, chosen)
+    with _running(declaration, id_, serving) as unit:
+        return run_in_container(unit, command, user, terminal=terminal)
+
+
+def exec_in_copy(
+    root: Path, name: str, command: Sequence[str], *, container: str | None, user: str | None, terminal: bool
+) -> int:
+    """Like `exec_in_service`, in a disposable container of the version that was last applied."""
+    from gitmesh.host.data.journal import load_journals
+    from gitmesh.host.node.data_lock import is_fenced
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.programs import ContainerError, has_systemd
+    from gitmesh.host.pull.last_applied import last_applied
+    from gitmesh.host.pull.local_node import LocalNode
+    from gitmesh.host.runtimes.disposable import disposable_container
+
+    with access.node_errors("exec"), RootDir(root) as files:
+        declaration, id_ = access.local_assignment(root, name)
+        await_backup_pause()  # first, or the checks below would be outdated
+        node = LocalNode.read(read_installation(root), files, int(time.time()))
+        filled, applied = last_applied(node).get(id_), node.applied_declaration(id_) or declaration
+        for journal in load_journals(files).values():
+            if id_ in journal.writers and is_fenced(root, journal.transfer.as_):
+                raise CommandError(f"the data of {id_} is being moved or restored", f"gitmesh status {id_}")
+        if filled is None or not has_systemd(root):
+            raise CommandError(f"{id_} has never been started on this node", f"gitmesh status {id_}")
+        chosen = select_container(id_, filled.spec.containers, container)
+        run_as = user or filled.containers[chosen].spec.user
+        try:
+            with disposable_container(files, applied, filled, chosen, user) as arguments:
+                return run_in_new_container(arguments, command, run_as, terminal=terminal)
+        except ContainerError as error:
+            raise CommandError(str(error), f"gitmesh status {id_}") from None
+
+
+def select_container(id_: str, specs: Mapping[str, ContainerSpec], container: str | None) -> str:
+    """Return `container`, the module's namesake, or the only one with ports. Raises `UsageError`."""
+    names = list(specs)
+    if not names:
+        raise UsageError(f"{id_} has no long-running container", f"gitmesh show {id_}")
+    chosen = container or module_of(id_)
+    servers = [name for name in names if specs[name].publish] or names
+    if not container and chosen not in names and len(servers) == 1:
+        return servers[0]
+    if chosen not in names:
+        problem = f"no container `{container}`" if container else "several containers"
+        raise UsageError(f"{id_} has {problem}\npass --container with one of: {', '.join(names)}")
+    return chosen
+
+
+def locate_database_server(
+    name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None
+) -> access.Target:
+    """Return the database requirement that `name` selects, and the route to the node of its server."""
+    if on is not None or root != Path("/"):
+        return access.Target(name, access.Route(on or access.HERE))
+    if access.this_node(root) and repo is None and not access.in_a_clone():
+        with access.node_errors("exec"):
+            id_, provider = _select_database(name, [access.local_declaration(root)])
+    else:
+        from gitmesh.app.status.mesh_status import fetch_published
+
+        id_, provider = _select_database(name, fetch_published(repo, credentials).declarations().values())
+    return access.Target(id_, access.route_to(node_of(provider), repo))
+
+
+def _served_databases(declaration: Declaration) -> Iterator[tuple[str, ProvisionSpec, ConsumerSpec]]:
+    for id_, spec in declaration.assignments.items():
+        for provision in spec.provides.values():
+            if provision.adapter in CLIENTS:
+                yield from ((id_, provision, each) for each in provision.consumers if each.secret)
+
+
+def _select_database(name: str, declarations: Iterable[Declaration]) -> tuple[str, str]:
+    """Return (requirement ID, provider) for `MODULE[@NODE][.REQUIREMENT]`. Raises `UsageError`."""
+    providers: dict[str, str] = {}
+    for each in declarations:
+        checks = (check for spec in each.assignments.values() for check in spec.checks.values())
+        ids = [check.secret for check in checks if check.check in CLIENTS]
+        ids += [consumer.to for _, _, consumer in _served_databases(each)]
+        providers |= {id_: by for id_ in ids if (by := each.secrets[id_].by)}
+    service = assignment_of(name)
+    if not matching_ids(service, providers):
+        hint = candidates_hint(service, {assignment_of(each) for each in providers})
+        raise UsageError(
+            f"no deployed service named `{service}` has a PostgreSQL, MariaDB or Redis login{hint}\n"
+            "pass the application that uses the database, not the server",
+            "gitmesh list",
+        )
+    id_ = select_id(name, providers, "database")
+    return id_, providers[id_]
+
+
+def open_database(root: Path, name: str, arguments: Sequence[str], *, terminal: bool) -> int:
+    """Run the client of a database on this node with its consumer's login. Raises `CommandError`."""
+    with access.node_errors("exec"):
+        declaration = access.local_declaration(root)
+        id_, provider = _select_database(name, [declaration])
+        served = {(by, each.to): (provision, each) for by, provision, each in _served_databases(declaration)}
+        if node_of(provider) != declaration.node:
+            raise UsageError(
+                f"the server of {id_} runs on {node_of(provider)}, not on {declaration.node}",
+                f"gitmesh exec {id_} --db",
+            )
+        provision, consumer = served.get((provider, id_), (ProvisionSpec(), None))
+        for container, spec in declaration.assignments[provider].containers.items():
+            port = next((each.listens for each in spec.publish if each.port == provision.port), None)
+            if port and consumer:
+                login = _read_login(root, provision.adapter or "", port, consumer)
+                with _running(declaration, provider, container) as unit:
+                    return run_database_client(unit, spec.reads_as, login, arguments, terminal=terminal)
+    raise CommandError(
+        f"{provider} does not run the database server in a container that gitmesh can identify\n"
+        f"use your own client with the address and login from `gitmesh explain {id_}`",
+        f"gitmesh reveal {id_} --now",
+    )
+
+
+def _read_login(root: Path, adapter: str, port: int, consumer: ConsumerSpec) -> DatabaseLogin:
+    """Decrypt the consumer's password from the documents that this node last accepted."""
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.outbox import load_outbox
+    from gitmesh.host.pull.local_node import LocalNode
+    from gitmesh.host.pull.pull_result import Notes
+    from gitmesh.host.pull.reporting.node_documents import last_answers
+    from gitmesh.host.pull.steps.fetch import last_accepted
+    from gitmesh.host.pull.steps.verify import reopen
+
+    with RootDir(root) as files:
+        node = LocalNode.read(read_installation(root), files, int(time.time()))
+        bundle = reopen(node, last_accepted(node).accepted, Notes(), older_root=True)
+        fields = {**consumer.serves, **last_answers(load_outbox(files), node.name).get(consumer.to, {})}
+    value = bundle.applying.get(consumer.to) if bundle else None
+    if bundle is None or value is None:
+        raise CommandError(
+            f"{node.name} has not received the password of {consumer.to} yet",
+            f"gitmesh status {assignment_of(consumer.to)}",
+        )
+    if value.phase is Phase.ENSURE and value.beside:
+        value = value.beside  # the next login may not exist yet
+    user = bundle.declaration.secrets[consumer.to].login(value.slot) or consumer.as_
+    database = str(fields.get("db", 0)) if adapter == "redis" else consumer.as_
+    return DatabaseLogin(adapter, port, user, value.value, database)
+
+
+@contextmanager
+def _running(declaration: Declaration, id_: str, container: str) -> Iterator[str]:
+    """Provide the container's name in podman, and convert `NotRunningError` into `CommandError`."""
+    access.require_running(declaration, id_)
+    try:
+        yield MeshOwner(declaration.mesh, declaration.name).unit(id_, container)
+    except NotRunningError as error:
+        raise CommandError(str(error), f"gitmesh status {id_}") from None

@@ -1,0 +1,142 @@
+"""Inspect, restart and upgrade a service on this node.
+
+Host modules are imported late, because a command that is forwarded over SSH needs none of them.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.remote.access import local_assignment, node_errors, require_running
+from gitmesh.app.signals import handling_signals
+from gitmesh.report.safe import safe
+
+if TYPE_CHECKING:
+    from gitmesh.core.model.mesh import Json
+
+
+def _select_containers(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:
+    """Return the container or job selected by --container, or all `names`. Raises `UsageError`."""
+    if not names:
+        raise UsageError(
+            f"{id_} has no container because it runs as part of `gitmesh pull`", "journalctl --unit gitmesh"
+        )
+    if container is not None and container not in names:
+        raise UsageError(f"{id_} has no container or job `{container}`; available: {', '.join(names)}")
+    return names if container is None else [container]
+
+
+def service_journal_matches(root: Path, name: str, container: str | None) -> list[str]:
+    """Return the journalctl arguments that select a service's containers and jobs, or only `container`."""
+    from gitmesh.host.runtimes.base import job_unit_name
+    from gitmesh.host.runtimes.job_units import release_unit_name
+    from gitmesh.host.runtimes.last_run import journal_matches
+    from gitmesh.host.runtimes.slots import slots_of
+    from gitmesh.host.runtimes.units import MeshOwner
+
+    with node_errors("logs"):
+        declaration, id_ = local_assignment(root, name)
+    spec, owned = declaration.assignments[id_], MeshOwner(declaration.mesh, declaration.name)
+    names = _select_containers(container, id_, [*spec.containers, *spec.jobs])
+    units = [owned.unit(id_, each if each in spec.containers else job_unit_name(each)) for each in names]
+    releases = [each for each in names if each in spec.jobs and spec.jobs[each].schedule == "release"]
+    units += [owned.unit(id_, release_unit_name(each)) for each in releases]
+    for each in names:
+        if each in spec.containers and spec.containers[each].starts_first:
+            units += [owned.unit(id_, slot) for slot in slots_of(each)]
+    return list(journal_matches(units))
+
+
+def read_service_settings(
+    root: Path, name: str, container: str | None
+) -> tuple[str, dict[str, dict[str, Json]]]:
+    """Return a service's assignment ID and its last applied settings by container, with secrets masked."""
+    from gitmesh.fsops import RootDir
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.pull.last_applied import last_applied
+    from gitmesh.host.pull.local_node import LocalNode
+    from gitmesh.host.runtimes.container_settings import container_settings
+
+    with node_errors("show"):
+        _, id_ = local_assignment(root, name)
+        with RootDir(root) as files:
+            filled = last_applied(LocalNode.read(read_installation(root), files, int(time.time()))).get(id_)
+    if filled is None:
+        raise CommandError(f"{id_} has not been applied on its node yet", f"gitmesh status {id_}")
+    return id_, container_settings(
+        filled, _select_containers(container, id_, [*filled.containers, *filled.jobs])
+    )
+
+
+def restart_service(
+    root: Path, name: str, container: str | None, on_start: Callable[[str], None]
+) -> tuple[str, list[str]]:
+    """Restart a service, or one `container`, and return the assignment ID and the restarted containers.
+
+    `on_start` receives the ID before the restart. Raises `CommandError` if a container is unhealthy.
+    """
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.operate.restart import restart as restart_here
+
+    with node_errors("restart"):
+        declaration, id_ = local_assignment(root, name)
+        require_running(declaration, id_)
+        names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
+        on_start(id_)
+        found = restart_here(
+            read_installation(root),
+            declaration,
+            id_,
+            containers=names,
+            now=int(time.time()),
+            on_wait=announce_lock_wait,
+        )
+    unhealthy = [f"container {each}: {health.why}" for each, health in found.items() if not health.works]
+    if unhealthy:
+        raise CommandError(
+            f"{id_} was restarted but is not healthy: {'; '.join(unhealthy)}", f"gitmesh logs {id_}"
+        )
+    return id_, list(found)
+
+
+def upgrade_service_data(root: Path, name: str, on_step: Callable[[str], None]) -> tuple[str, str]:
+    """Upgrade a PostgreSQL service's data to its new major version. Raises `CommandError`.
+
+    Return the assignment ID and the command that lets the service start, which is empty if none is needed.
+    """
+    from gitmesh.host.data.drivers.cluster_servers import UpgradeError
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.programs import ContainerError
+    from gitmesh.host.pull.transfers.manual_upgrade import upgrade
+
+    with node_errors("pull"), _interrupt_only_once():
+        id_ = local_assignment(root, name)[1]
+        try:
+            return id_, upgrade(read_installation(root), id_, int(time.time()), on_step)
+        except (UpgradeError, ContainerError, OSError) as error:
+            raise CommandError(
+                f"{id_} was not upgraded, and its data is unchanged: {safe(str(error))}"
+            ) from None
+
+
+def _interrupt_only_once() -> AbstractContextManager[None]:
+    """Treat SIGHUP and SIGTERM as Ctrl-C, then ignore further signals so that the rollback can finish.
+
+    Signals that are already ignored, as under `nohup`, stay ignored.
+    """
+    numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
+    handled = [each for each in numbers if signal.getsignal(each) != signal.SIG_IGN]
+
+    def interrupt(*_: object) -> NoReturn:
+        for each in handled:
+            signal.signal(each, signal.SIG_IGN)
+        raise KeyboardInterrupt
+
+    return handling_signals(handled, interrupt)

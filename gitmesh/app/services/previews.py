@@ -1,0 +1,113 @@
+"""Find and open previews. The arguments may come from an application's CI, so none of them is trusted."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from gitmesh.app.edits.assignment_draft import AssignmentDraft
+from gitmesh.app.edits.close_previews import update_purge_requests
+from gitmesh.app.edits.save_edits import MeshEdit
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.images.updates import look_up_images, select_for_tag
+from gitmesh.app.nodes.site import Site
+from gitmesh.app.workspace.arguments import check_instance_name, require_assignment, require_module
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_overrides import image_owners, serving_image
+from gitmesh.core.model.mesh import PRODUCTION, Assignment
+from gitmesh.core.model.preview import preview_name, preview_number
+from gitmesh.core.model.schedule import seconds
+from gitmesh.core.resolve.resolver import Resolution
+
+
+def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: int) -> MeshEdit:
+    """Return the edit that creates a preview, or updates its image and expiry. Raises CommandError."""
+    template = require_assignment(checkout.require_settings(), service)
+    require_module(checkout.mesh, template.module)
+    _check_template(checkout, template)
+    name = preview_name(template.module, number)
+    if existing := find_previews(checkout, template.module, number):
+        node = existing[0].node
+    else:
+        check_instance_name(checkout, name)
+        node = template.node
+
+    draft = AssignmentDraft.of(checkout, name, node)
+    expires = _format_time(now + seconds(checkout.mesh.previews.lifetime))
+    draft.put(["disposable"], {"of": template.module, "expires": expires})
+    draft.put(["images"], pin_preview_images(checkout, template, tag))
+    changes = {draft.path: draft.blob, **update_purge_requests(draft.after())}
+    return MeshEdit(checkout, changes, [f"{name}@{node}"], [f"{name} expires at {expires}"])
+
+
+def pin_preview_images(checkout: Checkout, template: Assignment, tag: str) -> dict[str, str]:
+    """Look up `tag` for the image of the first container that publishes a port. Sidecars keep theirs."""
+    module = require_module(checkout.mesh, template.module)
+    serving = serving_image(module)
+    sharing = [name for name, each in image_owners(module).items() if each.image == serving]
+    lines, lookup = select_for_tag(checkout, template.id, tag, sharing)
+    found = look_up_images(checkout, lines, lookup, lambda _: None)
+    if found.errors:
+        raise CommandError(f"{found.errors[0][1]}\npush the image before you open its preview")
+    return {each.line.keys[1]: f"{each.tag}@{each.digest}" for each in found.updates}
+
+
+def _is_template(assignment: Assignment) -> bool:
+    return assignment.environment != PRODUCTION and not (assignment.shared or assignment.disposable)
+
+
+def _check_template(checkout: Checkout, template: Assignment) -> None:
+    """Raise RefusedError for a template whose own file rules it out. The resolver checks its module."""
+    if template.disposable:
+        raise RefusedError(f"{template.id} is itself a preview\npass `{template.disposable.of}`")
+    if not _is_template(template):
+        module = template.source_module
+        problem = f"{template.id} serves production, so it cannot have previews"
+        if staging := next(filter(_is_template, checkout.services_running(module)), None):
+            raise RefusedError(f"{problem}\npass `{staging.module}`")
+        raise RefusedError(problem, f"gitmesh add {module} --instance {module}-staging --environment staging")
+    if template.holds:
+        raise RefusedError(
+            f"{template.id} holds a seat, so it cannot have previews",
+            "gitmesh explain preview-refused",
+        )
+
+
+def find_previews(checkout: Checkout, service: str, number: int) -> list[Assignment]:
+    """Return the preview if it is open. Raises RefusedError if an ordinary service has its name."""
+    found = checkout.assignments_of(preview_name(module_of(service), number))
+    for each in found:
+        if not each.disposable:
+            raise RefusedError(f"{each.id} is not a preview, so nothing was changed")
+    return found
+
+
+def check_already_closed(checkout: Checkout, service: str, number: int | None) -> None:
+    """Raise UsageError if `service` is no template, and may be a mistake for that of an open preview."""
+    if any(map(_is_template, checkout.assignments_of(module_of(service)))):
+        return
+    commands = [
+        f"gitmesh preview {each.disposable.of} {preview_number(each.module)} --close"
+        for each in checkout.mesh.assignments.values()
+        if each.disposable and (number is None or preview_number(each.module) == str(number))
+    ]
+    if commands:
+        problem = f"`{service}` is not a preview's template, so nothing was closed; choose an open preview:"
+        raise UsageError("\n  ".join((problem, *commands)))
+
+
+def expired_previews(checkout: Checkout, now: int) -> list[Assignment]:
+    assignments = checkout.mesh.assignments.values()
+    return [each for each in assignments if each.disposable and each.disposable.expires <= _format_time(now)]
+
+
+def describe_preview(resolution: Resolution, id_: str) -> dict[str, str | None]:
+    """Return the `preview` object of `schemas/edited.json`."""
+    preview, site = resolution.mesh.assignments[id_], Site.of(resolution, id_)
+    assert preview.disposable is not None
+    url = site.url if site else None
+    return {"name": preview.module, "id": id_, "url": url, "expires": preview.disposable.expires}
+
+
+def _format_time(unix_time: int) -> str:
+    return f"{datetime.fromtimestamp(unix_time, UTC):%Y-%m-%dT%H:%M:%SZ}"

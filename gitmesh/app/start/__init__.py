@@ -1,0 +1,1 @@
+"""`gitmesh start`: plan a new mesh and its first node."""

@@ -1,0 +1,1 @@
+"""Read the mesh's status from git, and send notifications about it."""

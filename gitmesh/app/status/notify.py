@@ -1,0 +1,107 @@
+"""Notify the mesh's webhooks when a problem starts, daily while it lasts, and when it is resolved."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from http import HTTPStatus
+from pathlib import Path
+
+from msgspec import Struct, field
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError
+from gitmesh.app.status.webhook import DeliveryFailure, post_webhook
+from gitmesh.core.model import codec
+from gitmesh.core.model.notices import DueNotices, NoticeHistory, due_notices
+from gitmesh.report.notices import NOTICE_TIMING, OpenProblems, chat_payload, notices_json
+from gitmesh.report.wording import in_utc
+
+_FIRST_RETRY_SECONDS = 30
+_MAX_BACKOFF_SECONDS = 900
+_MAX_RETRY_AFTER_SECONDS = 86_400
+_RETRIES_KEY = ".retries"
+"""The history file's entry for postponed deliveries. Its other keys are webhook names, which have no dot."""
+
+
+class _Retry(Struct, frozen=True):
+    """A delivery that a server rejected at the Unix time `failed`, to be repeated after `delay` seconds."""
+
+    cause: str
+    failed: int
+    delay: int
+
+
+class _NotifyState(Struct, frozen=True):
+    """The notices sent so far and the postponed deliveries, by webhook name."""
+
+    sent: Mapping[str, Mapping[str, NoticeHistory]] = field(default_factory=dict)
+    retries: Mapping[str, _Retry] = field(default_factory=dict)
+
+
+def notify(
+    mesh: str, webhooks: Mapping[str, str], problems: OpenProblems, history_file: Path, now: int
+) -> Iterator[str]:
+    """Send the due notices to each webhook, record them in `history_file`, and yield delivery errors.
+
+    `webhooks` maps names to URLs or to files that contain a URL. A later run retries undelivered notices.
+    Raises `CommandError` and `OSError`.
+    """
+    before = _load_state(history_file)
+    sent = {name: before.sent.get(name, {}) for name in webhooks}
+    retries = {}
+    for name, url_or_file in webhooks.items():
+        retry = before.retries.get(name)
+        if retry and retry.failed <= now < retry.failed + retry.delay:
+            retries[name] = retry
+            due = in_utc(retry.failed + retry.delay)
+            yield f"could not notify {name}: {retry.cause}; next attempt: {due}"
+            continue
+        carried_over = {
+            key: each.text
+            for key, each in sent[name].items()
+            if key.startswith(problems.unknown) and not each.gone
+        }
+        notices = due_notices({**carried_over, **problems.causes}, sent[name], now, NOTICE_TIMING)
+        failure = _deliver(url_or_file, mesh, notices, now) if notices else None
+        if failure is None:
+            sent[name] = notices.kept
+            continue
+        if failure.status is not None:
+            retries[name] = _next_retry(retry, failure, now)
+        yield f"could not notify {name}: {failure.cause}"
+    if (after := _NotifyState(sent, retries)) != before:
+        _save_state(history_file, after)
+
+
+def _deliver(url_or_file: str, mesh: str, notices: DueNotices, now: int) -> DeliveryFailure | None:
+    """Post the notices, without the structured lists if a large outage exceeds the server's size limit."""
+    chat = chat_payload(mesh, notices)
+    failure = post_webhook(url_or_file, chat | notices_json(notices), now)
+    if failure and failure.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+        return post_webhook(url_or_file, chat | notices_json(DueNotices()), now)
+    return failure
+
+
+def _next_retry(previous: _Retry | None, failure: DeliveryFailure, now: int) -> _Retry:
+    backoff = min(2 * previous.delay, _MAX_BACKOFF_SECONDS) if previous else _FIRST_RETRY_SECONDS
+    return _Retry(failure.cause, now, max(backoff, min(failure.retry_after, _MAX_RETRY_AFTER_SECONDS)))
+
+
+def _save_state(history_file: Path, state: _NotifyState) -> None:
+    document = {name: codec.encode(dict(each)) for name, each in state.sent.items()}
+    if state.retries:
+        document[_RETRIES_KEY] = codec.encode(dict(state.retries))
+    fsops.write(history_file, json.dumps(document, sort_keys=True).encode(), 0o600)
+
+
+def _load_state(history_file: Path) -> _NotifyState:
+    try:
+        document = {**json.loads(history_file.read_bytes())}
+        return codec.decode(_NotifyState, {"retries": document.pop(_RETRIES_KEY, {}), "sent": document})
+    except FileNotFoundError:
+        return _NotifyState()
+    except (ValueError, TypeError, codec.DecodeError):
+        raise CommandError(
+            f"the notification history in {history_file} is corrupt", f"rm {history_file}"
+        ) from None

@@ -1,0 +1,159 @@
+"""Read the mesh's status."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from msgspec import Struct, ValidationError, convert
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.names import select_ids
+from gitmesh.app.status.mesh_status import collect_status, open_readable
+from gitmesh.app.status.pinned_tags import with_pinned_tags
+from gitmesh.app.workspace.checkout import Checkout, open_mesh, open_settings
+from gitmesh.core.model.ids import module_of
+from gitmesh.repo.git.approved_commit import fetch_deployed
+from gitmesh.repo.git.run import RemoteError
+from gitmesh.repo.git.transport import RepoError
+from gitmesh.repo.load.mesh_file import notify_of
+from gitmesh.repo.yaml.document import read
+from gitmesh.report.expiry import first_expired
+from gitmesh.report.overview import Overview
+from gitmesh.report.status import MeshStatus
+from gitmesh.trust.errors import VerificationError, VerificationReason
+
+
+class StaleError(CommandError):
+    """The deployment on origin has expired, fails verification, or needs a newer gitmesh."""
+
+    exit_code = 75
+
+
+def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
+    """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
+    with status_errors(repo):
+        return Overview.of(collect_status(repo, credentials))
+
+
+def read_status_with_versions(repo: Path | None, credentials: Path | None) -> Overview:
+    """Like `read_status`, but also search the history for edited image tags and previews' expiry."""
+    with status_errors(repo):
+        status, checkout = collect_status(repo, credentials), open_settings(repo)
+        return Overview.of(_with_preview_expiry(with_pinned_tags(status, checkout), checkout))
+
+
+def _with_preview_expiry(status: MeshStatus, checkout: Checkout) -> MeshStatus:
+    """Read each preview's expiry from origin's main, because deployments do not contain it."""
+    if not status.previews:
+        return status
+    services = dict(status.services)
+    with suppress(CommandError, RepoError):  # an unreadable main must not hide the running services
+        fetch_deployed(checkout.folder, checkout.mesh.branch)
+        for id_, each in open_mesh(checkout.folder, "origin/main", quiet=True).mesh.assignments.items():
+            if each.disposable and id_ in services:
+                services[id_] = replace(services[id_], expires=each.disposable.expires)
+    return replace(status, services=services)
+
+
+@contextmanager
+def status_errors(repo: Path | None) -> Iterator[None]:
+    """Convert the errors of `collect_status` into `CommandError`."""
+    try:
+        yield
+    except RemoteError as error:
+        raise CommandError(error.message + _git_host_advice(repo), error.command) from None
+    except RepoError as error:
+        raise CommandError(error.message, error.command) from None
+    except VerificationError as error:
+        if error.why in (VerificationReason.VERSION, VerificationReason.MIN_CLIENT):
+            raise StaleError(
+                f"this machine cannot read the mesh's status: {error}\nsee docs/how-to/upgrade.md"
+            ) from None
+        stale = f"stale: {error}; the nodes keep running their last accepted deployment"
+        raise StaleError(stale, "gitmesh deploy") from None
+
+
+def _git_host_advice(repo: Path | None) -> str:
+    """Return lines on what to do if the node that hosts git is down, or "" if git is hosted elsewhere."""
+    mesh = open_readable(repo).mesh
+    node = next((each.node for each in mesh.assignments.values() if "mesh-git" in each.holds), None)
+    if node is None or mesh.forge:
+        return ""
+    return (
+        f"\n  {node} hosts the mesh's git repository; without it, other nodes keep their last deployment"
+        f"\n  if {node} is down, see what is affected: gitmesh what-if {node}"
+        f"\n  if {node} is lost, use `gitmesh recover`: "
+        "docs/how-to/disaster-recovery.md#restore-the-first-node"
+    )
+
+
+def expand_environments(status: MeshStatus, names: Sequence[str]) -> list[str]:
+    """Replace each environment in `names` with its services, unless a node or service has that name."""
+    taken = {*(node.node for node in status.nodes), *map(module_of, status.services)}
+    expanded = []
+    for name in names:
+        members = [id_ for id_, facts in status.services.items() if facts.environment == name]
+        expanded += members if members and name not in taken else [name]
+    return expanded
+
+
+def filter_status(overview: Overview, names: Sequence[str], command: str = "gitmesh status") -> Overview:
+    """Limit the overview to the named nodes, modules and assignments. A `UsageError` suggests `command`."""
+    nodes = overview.status.nodes
+    ids = [id_ for node in nodes for id_ in node.assignments]
+    known = [*(node.node for node in nodes), *ids]
+    for name in names:
+        select_ids(name, known, "deployed node or service", fix=command)
+    return overview.about(names)
+
+
+def expiry_error(status: MeshStatus) -> StaleError:
+    """Return the error for an expired deployment, with the command that renews it or fixes the clock."""
+
+    expiry = first_expired(status.expiries, status.now)
+    command = expiry.command if expiry else None
+    if not status.clock_warning:
+        return StaleError(status.stale, command)
+    return StaleError(
+        f"{status.stale}; {status.clock_warning}\n  if the clock is correct, run: {command}",
+        "sudo timedatectl set-ntp true",
+    )
+
+
+def notify_webhooks(repo: Path | None, overview: Overview | CommandError, history: Path) -> Iterator[str]:
+    """Send new problems, or the failure to read the status, to the webhooks. Yield delivery errors."""
+    from gitmesh.app.status.notify import notify  # imported late because only --notify needs it
+    from gitmesh.report.notices import problems_in, status_unavailable
+
+    name, webhooks = _read_webhooks(repo)
+    if not webhooks:
+        raise CommandError("mesh.yaml lists no webhooks under `notify`", "gitmesh schema mesh")
+    seen = (
+        status_unavailable(overview.message) if isinstance(overview, CommandError) else problems_in(overview)
+    )
+    yield from notify(name, webhooks, seen, history, int(time.time()))
+
+
+class _AlertSettings(Struct, frozen=True):
+    """The keys of mesh.yaml that an alert needs."""
+
+    mesh: str
+    notify: str | dict[str, str]
+
+
+def _read_webhooks(repo: Path | None) -> tuple[str, Mapping[str, str]]:
+    """Return the mesh's name and webhooks, even if a later release wrote its record or mesh.yaml."""
+    with suppress(RepoError):
+        mesh = open_readable(repo).mesh
+        if mesh.id:
+            return mesh.name, mesh.notify
+    document, _ = read("mesh.yaml", open_settings(repo).files.get("mesh.yaml", b""))
+    try:
+        settings = convert(document, _AlertSettings)
+    except ValidationError:
+        return "", {}
+    return settings.mesh, notify_of(document)

@@ -1,0 +1,1 @@
+"""Drive a deployment, and wait for its outcome."""

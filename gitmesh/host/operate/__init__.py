@@ -1,0 +1,1 @@
+"""Operations on a node between its pulls: boot, restart and uninstall."""

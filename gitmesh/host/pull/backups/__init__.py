@@ -1,0 +1,1 @@
+"""The backup tasks that a pull starts, and the worker that runs them."""

@@ -1,0 +1,1 @@
+"""Move, upgrade and restore data outside the pull."""
