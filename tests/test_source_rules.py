@@ -52,6 +52,11 @@ MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.host.adapters.rabbitmq": "the salt of a stored password",
 }
 
+MAY_COMMIT: Mapping[str, str] = {
+    "gitmesh.app.publish.scratch": "every change to an existing mesh",
+    "gitmesh.app.demo.mesh": "the demo's own repository",
+}
+
 TERMINAL_CALLS = frozenset({"print", "input", "sys.exit", "sys.stdout.write", "sys.stderr.write"})
 KEYWORDS_FROM = 6
 
@@ -189,6 +194,23 @@ def terminal_use(module: str, tree: ast.AST) -> Iterator[str]:
             yield f"{module}:{node.lineno}: calls {name}; return a value or raise an error"
 
 
+def commit_commands(module: str, tree: ast.AST) -> Iterator[str]:
+    """Report git commands that commit, in argument lists and in the scripts of shell steps."""
+    if module in MAY_COMMIT or top_package(module) not in ("app", "cli", "api"):
+        return
+    for node in nodes(tree):
+        if isinstance(node, ast.Call) and re.search(r"git$|git_output$|run$", ast.unparse(node.func)):
+            words = [each.value for each in ast.walk(node) if isinstance(each, ast.Constant)]
+            if "commit" in words or "commit-tree" in words:
+                yield f"{module}:{node.lineno}: commits; pass the change to app.publish.publisher"
+        if (
+            isinstance(node, ast.Call)
+            and ast.unparse(node.func) == "ShellStep"
+            and "git commit" in ast.unparse(node)
+        ):
+            yield f"{module}:{node.lineno}: commits; pass the change to app.publish.publisher"
+
+
 def comment_violations(module: str, source: str) -> Iterator[str]:
     """Report to-do comments and checker suppressions that give no reason."""
     for token in tokenize.generate_tokens(StringIO(source).readline):
@@ -208,6 +230,7 @@ def broken_rules(module: str, source: str) -> list[str]:
         each
         for check in (
             terminal_use,
+            commit_commands,
             long_signatures,
             impurities,
             direct_writes,
@@ -261,10 +284,12 @@ def test_only_the_vault_makes_secrets() -> None:
 
 def test_exempt_modules_exist() -> None:
     """Reject stale exemptions, which would apply to any new module with the same name."""
-    assert {*MAY_WRITE, *MAY_BE_RANDOM} <= source_by_module().keys()
+    assert {*MAY_WRITE, *MAY_BE_RANDOM, *MAY_COMMIT} <= source_by_module().keys()
 
 
 BAD = [
+    ("gitmesh.app.a", "clone.git('commit', '-m', title)", "commits"),
+    ("gitmesh.app.a", "ShellStep(folder, f'git commit -m {title}')", "commits"),
     ("gitmesh.app.a", "print(1)", "calls print"),
     ("gitmesh.api", "sys.exit(1)", "calls sys.exit"),
     ("gitmesh.trust.a", "def f(a, b, c, d, e, f): ...", "6 positional parameters"),

@@ -13,9 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec import Struct, to_builtins
+from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import WriteLog, recording_writes
+from gitmesh.app.errors import CommandError
 from gitmesh.app.publish.last_edit import redoing, remember_edit, uncommitted_edit
+from gitmesh.app.publish.titles import abbreviate
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command
@@ -24,11 +27,14 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import exit_refused
 
 if TYPE_CHECKING:
+    from gitmesh.app.publish.base import Base
+    from gitmesh.app.publish.publisher import MeshChange
     from gitmesh.app.publish.pull_requests import PushedBranch
 
 _WAIT_MINUTES = 15
 _NAME = re.compile(r"[\w@.-]{1,80}")
 _INCIDENTAL_OPTIONS = ("repo", "form", "yes")
+_NOUN_GROUPS = ("node", "catalogue")
 
 
 class EditCommand(Struct, frozen=True):
@@ -55,11 +61,11 @@ class EditCommand(Struct, frozen=True):
                     click.echo("nothing was pushed; the changes remain uncommitted", err=True)
                 raise
             finally:
-                remember_edit(log, self._digest(), _commit_title())
+                remember_edit(log, self._digest(), _commit_title(log))
         return log
 
     def run_and_publish(self, *, sync: bool, pr: bool) -> None:
-        from gitmesh.app.publish.publish import affected_services
+        from gitmesh.app.publish.edit_scope import affected_services
         from gitmesh.cli.output.published import awaiting_merge
         from gitmesh.cli.output.sync import sync_with_progress
 
@@ -67,12 +73,13 @@ class EditCommand(Struct, frozen=True):
         meta.update({PROPOSING: True, SYNCING: sync})
         with report_errors_as(self.form):
             clone = OperatorClone(open_settings(self.options["repo"]).folder)
-            paths, document = self._edit(clone, pr=pr)
-            proposal = self._publish(clone, paths, sync=sync, pr=pr)
+            base, change, document = self._edit(clone, pr=pr)
+            # --pr alone may propose a refused change, which later commits on its branch complete.
+            proposal = self._publish(base, replace(change, must_resolve=sync, pull_request=pr), sync=sync)
             outcome = awaiting_merge(clone, proposal) if proposal else None
             if sync and proposal is None:
                 paused = meta.get(PAUSING, "")
-                names = [paused] if paused else affected_services(clone, paths)
+                names = [paused] if paused else affected_services(clone, change.files)
                 outcome = sync_with_progress(clone.folder, names, _WAIT_MINUTES, paused)
 
         if self.form == "json":
@@ -83,23 +90,25 @@ class EditCommand(Struct, frozen=True):
         if sync and outcome:
             sys.exit(outcome.exit_code)
 
-    def _edit(self, clone: OperatorClone, *, pr: bool) -> tuple[set[str], dict[str, Any]]:
-        """Make the edit on an up-to-date clone. Return its paths and the command's JSON output."""
-        from gitmesh.app.publish.publish import check_separable, prepare_clone
+    def _edit(self, clone: OperatorClone, *, pr: bool) -> tuple[Base, MeshChange, dict[str, Any]]:
+        """Make the edit on an up-to-date clone. Return its base, the change and the command's JSON output."""
+        from gitmesh.app.publish.base import prepare_clone
+        from gitmesh.app.publish.edit_scope import check_separable
+        from gitmesh.app.publish.publisher import MeshChange, files_on_disk
 
         last = uncommitted_edit(clone.folder, self.node_file)
         repeated = last if last and last.command == self._digest() else None
         if repeated and self.node_file:
-            prepare_clone(clone, pull_request=pr)
-            return set(repeated.after), {}
+            change = MeshChange(repeated.title, files_on_disk(clone.folder, repeated.after))
+            return prepare_clone(clone, pull_request=pr), change, {}
 
         # The earlier result is not reused, because a secret on standard input or main may have changed.
         with redoing(clone, repeated) if repeated else nullcontext():
-            prepare_clone(clone, pull_request=pr)
+            base = prepare_clone(clone, pull_request=pr)
             other_work = clone.uncommitted() - {self.node_file}
             log, document = self._run_capturing_json()
         check_separable(clone, log, other_work)
-        return set(log.after), document
+        return base, MeshChange(_commit_title(log), log.after), document
 
     def _run_capturing_json(self) -> tuple[WriteLog, dict[str, Any]]:
         """Hold back JSON output, so that the outcome becomes part of the same document."""
@@ -118,40 +127,76 @@ class EditCommand(Struct, frozen=True):
             click.echo(output.getvalue(), nl=False)
             sys.exit(0)
 
-    def _publish(self, clone: OperatorClone, paths: set[str], *, sync: bool, pr: bool) -> PushedBranch | None:
-        from gitmesh.app.publish.publish import CommitRefusedError, publish_edit
+    def _publish(self, base: Base, change: MeshChange, *, sync: bool) -> PushedBranch | None:
+        from gitmesh.app.publish.commit_check import CommitRefusedError
+        from gitmesh.app.publish.publisher import discard_own_files, publish
+        from gitmesh.app.publish.scratch import CompetingEditError
 
         # A branch may already have the edit, which then still awaits its merge.
-        if not paths and not (sync and clone.unpushed()):
+        if not change.files and not (sync and base.clone.unpushed()):
             click.echo("no files changed, so nothing was pushed", err=True)
             return None
-        title = _commit_title()
+        can_undo = change.files and not self.node_file
         try:
-            # --pr alone may propose a refused change, which later commits on its branch complete.
-            proposal = publish_edit(clone, title, paths, check=sync, pull_request=pr)
+            proposal = publish(base, change)
         except CommitRefusedError as error:
             effect = "nothing was pushed"
-            if paths and not self.node_file:
-                clone.discard(paths)
-                effect = "the edit was undone; to combine it with other edits, omit --sync"
+            if can_undo:
+                discard_own_files(base.clone, change)
+                option = "--sync" if sync else "--pr"
+                effect = f"the edit was undone; to combine it with other edits, omit {option}"
             exit_refused(error.checked.refusals, error.checked.checkout.files, self.form, effect)
+        except CompetingEditError as error:
+            if not can_undo:
+                raise
+            discard_own_files(base.clone, change)
+            advice = (
+                "your edit was undone; review that change, then run the command again if you still need it"
+            )
+            raise CommandError(f"{error.message}\n{advice}", "git log --patch HEAD..origin/main") from None
         if proposal is None:
-            click.echo(f"committed and pushed: {title}", err=True)
+            click.echo(f"committed and pushed: {change.title}", err=True)
         return proposal
 
     def _digest(self) -> str:
+        """Identify the command line as 0.4.0 did, so that its uncommitted edit can be repeated."""
         given = {name: value for name, value in self.options.items() if name not in _INCIDENTAL_OPTIONS}
-        return hashlib.sha256(repr((_commit_title(), sorted(given.items()))).encode()).hexdigest()
+        command = " ".join((_command_name().capitalize(), *_named_objects()[:2]))
+        return hashlib.sha256(repr((command, sorted(given.items()))).encode()).hexdigest()
 
 
-def _commit_title() -> str:
+def _commit_title(log: WriteLog) -> str:
     """Return the command and the names of its object, such as `Assign gitea athens`, but no value or URL."""
+    if log.title:
+        return log.title
+    group, _, verb = _command_name().partition(" ")
+    action = f"{verb} {group}" if group in _NOUN_GROUPS else _command_name()
+    names, context = _named_objects(), click.get_current_context()
+    # These options change what a command does, as in `set --unset` or `purge --done`.
+    flags = [
+        each.opts[0]
+        for each in context.command.params
+        if context.params.get(each.name or "") is True
+        and each.name not in (*_INCIDENTAL_OPTIONS, "sync", "pr")
+    ]
+    title = " ".join((action.capitalize(), *names, *flags))
+    return title if names else f"{title} in {abbreviate(sorted(log.after))}"
+
+
+def _command_name() -> str:
     context = click.get_current_context()
-    command = context.command_path.removeprefix(context.find_root().command_path).strip()
+    return context.command_path.removeprefix(context.find_root().command_path).strip()
+
+
+def _named_objects() -> list[str]:
+    """Return the first two arguments, and the keys of further KEY=VALUE pairs. Others may be values."""
+    context = click.get_current_context()
     arguments: list[object] = []
     for parameter in context.command.params:
         if isinstance(parameter, click.Argument):
             given = context.params[parameter.name or ""]
             arguments += given if isinstance(given, tuple) else [given]
-    keys = [each.partition("=")[0] for each in arguments[:2] if isinstance(each, str)]
-    return " ".join((command.capitalize(), *takewhile(_NAME.fullmatch, keys)))
+    texts = [each for each in arguments[:2] if isinstance(each, str)]
+    if texts and "=" in texts[-1]:
+        texts += [each for each in arguments[2:] if isinstance(each, str) and "=" in each]
+    return list(takewhile(_NAME.fullmatch, (each.partition("=")[0] for each in texts)))

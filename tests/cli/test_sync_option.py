@@ -66,7 +66,9 @@ def overtake_next_push(clone: Path, path: str, text: str) -> None:
     teammate = clone.with_name("teammate")
     (teammate / path).write_text(text)
     commit(teammate)
-    write_script(clone / ".git/hooks/post-commit", f'rm "$0"; git -C {teammate} push -q ../origin main')
+    write_script(
+        clone / ".git/hooks/post-commit", f'rm "$0"; unset GIT_DIR; git -C {teammate} push -q ../origin main'
+    )
 
 
 def commands_without_sync(command: click.Command, *path: str) -> Iterator[str]:
@@ -144,6 +146,25 @@ def test_a_plaintext_password_is_pushed_only_in_the_operators_own_commit(clone: 
     commit(clone)
     run("sync --commit")
     run("move gitea@athens delphi --sync")
+    run(f"{exposing.replace('athens', 'delphi').replace('Tulip', 'Aster')} --sync", 3)
+
+
+def test_a_password_that_git_already_has_can_return(clone: Path) -> None:
+    exposing = "set gitea@athens title=postgres://app:Tulip0123xq@db/app"
+    run(exposing)
+    commit(clone)
+    run("sync --commit")
+    run("set gitea@athens title=Code --sync")
+    run(f"{exposing} --sync")
+
+
+def test_sync_commit_continues_after_an_interruption_that_followed_the_push(clone: Path) -> None:
+    run("move gitea@athens delphi")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("gitmesh.app.publish.publisher.discard_own_files", Mock(side_effect=KeyboardInterrupt))
+        assert CliRunner().invoke(cli, "sync --commit").exit_code
+    run("sync --commit")
+    assert GITEA in pushed(clone) and git(clone, "status", "-sb") == "## main...origin/main"
 
 
 def test_sync_commit_keeps_refused_work(clone: Path) -> None:
@@ -157,12 +178,35 @@ def test_an_overtaken_push_is_checked_again(clone: Path, path: str, code: int) -
     overtake_next_push(clone, path, "{}\n")
     run(f"{SET} --sync", code)
     assert (GITEA in pushed(clone)) == (code == 0)
-    assert git(clone, "status", "-sb") == "## main...origin/main"
+    assert not git(clone, "status", "-s") and not git(clone, "rev-list", "origin/main..HEAD")
 
 
-def test_repeating_keeps_a_teammates_change_to_the_same_file(clone: Path) -> None:
+@pytest.mark.parametrize("position", ["values:\n", "\0"], ids=["another line", "the same line"])
+def test_the_loser_of_a_race_for_one_key_is_undone(clone: Path, position: str) -> None:
+    padded = FILES[GITEA].partition("values:")[0] + "values:\n  title: Code\n  web.name: git.example.org\n"
+    (clone.with_name("teammate") / GITEA).write_text(padded)
+    commit(clone.with_name("teammate"))
+    git(clone.with_name("teammate"), "push", "-q", "../origin", "main")
+    overtake_next_push(
+        clone, GITEA, f"{padded}\0".replace(position, f"{position}  workers: 2\n").replace("\0", "")
+    )
+    theirs = git(clone.with_name("teammate"), "rev-parse", "--short", "HEAD")
+
+    assert theirs in run(f"{SET} --sync", 1)["error"]["message"]
+    assert not git(clone, "status", "-s") and "workers: 2" in git(clone, "show", f"origin/main:{GITEA}")
+    run(f"{SET} --sync")
+    assert "workers: 4" in git(clone, "show", f"origin/main:{GITEA}")
+
+
+def test_sync_commit_keeps_work_that_loses_a_race(clone: Path) -> None:
+    (clone / GITEA).write_text(mine := f"# mine\n{FILES[GITEA]}")
     overtake_next_push(clone, GITEA, f"# theirs\n{FILES[GITEA]}")
-    run(f"{SET} --sync", 1)
+    run("sync --commit", 1)
+    assert (clone / GITEA).read_text() == mine
+
+
+def test_a_teammates_change_to_another_line_is_kept(clone: Path) -> None:
+    overtake_next_push(clone, GITEA, f"# theirs\n{FILES[GITEA]}")
     run(f"{SET} --sync")
     merged = git(clone, "show", f"origin/main:{GITEA}")
     assert "# theirs" in merged and "workers" in merged
@@ -178,7 +222,7 @@ def test_repeating_continues_after_a_rejection(clone: Path, hook: str) -> None:
 
 def test_repeating_continues_after_ctrl_c(clone: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("gitmesh.app.publish.publish.push_main", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("gitmesh.app.publish.publisher._push", Mock(side_effect=KeyboardInterrupt))
         assert CliRunner().invoke(cli, f"{SET} --sync").exit_code
     run(f"{SET} --sync")
     assert GITEA in pushed(clone)
@@ -208,7 +252,7 @@ def test_an_edit_is_deployed_by_its_flag_or_its_hint(
 
 def test_the_title_has_no_value(clone: Path) -> None:
     run("set gitea@athens title=tulip workers=4 --sync")
-    assert pushed(clone)[0] == "Set gitea@athens title"
+    assert pushed(clone)[0] == "Set gitea@athens title workers"
 
 
 def test_the_hint_only_commits_before_genesis(clone: Path) -> None:

@@ -10,7 +10,8 @@ from unittest.mock import patch
 
 import pytest
 
-from gitmesh.app.publish.publish import publish_edit
+from gitmesh.app.publish.base import update_main
+from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.remote.access import Route
 from gitmesh.app.roles.controller_access import rehearsal_step
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -171,8 +172,8 @@ def test_only_a_passing_pull_request_merges(
     clone, runner = protected_clone(origin, tmp_path / "clone"), ActionsRunner(gitea, tmp_path)
     monkeypatch.setenv("GITMESH_FORGE_TOKEN", origin.token)
     for number, title in enumerate(("bad", "good"), 1):
-        (clone / title).touch()
-        proposal = publish_edit(OperatorClone(clone), title, [title], check=False)
+        change = MeshChange(title, {title: b""}, must_resolve=False)
+        proposal = publish(update_main(OperatorClone(clone)), change)
         assert proposal and proposal.url == f"{origin.url}/pulls/{number}"
         assert "gitmesh plan" in origin.call("GET", f"/pulls/{number}")["body"]
         assert runner.run_next().passed == (title == "good")

@@ -339,7 +339,7 @@ def test_upgrade_resumes_and_proposes_one_pull_request(
         return validated_json("upgraded", done)
 
     before = git(world.mesh, "rev-parse", "HEAD")
-    for interrupted in ("workspace.operator_clone.OperatorClone.commit", "upgrade.run.push_or_drop"):
+    for interrupted in ("publish.scratch.Scratch.commit", "publish.publisher._push"):
         with monkeypatch.context() as patch:
             patch.setattr(f"gitmesh.app.{interrupted}", step := Mock(side_effect=KeyboardInterrupt))
             done = operator.run("upgrade", "--yes")

@@ -13,19 +13,20 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
 from gitmesh.app.add.instance import source_module
+from gitmesh.app.add.unfinished import added_node, adds_only
 from gitmesh.app.add.wiring import Connection, connections
 from gitmesh.app.edits.assign import AssignOptions, AssignPrompter
-from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.images.bundled import bundled_consumers, superseded_image_notes, untested_notes, update_notes
 from gitmesh.app.nodes.proxy_setup import proxy_instructions
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
-from gitmesh.app.publish.add_commit import AddCommit
-from gitmesh.app.publish.publish import push_or_propose
-from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request
+from gitmesh.app.publish.base import Base, prepare_clone
+from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish
+from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, proposed_changes
 from gitmesh.app.remote.access import Route, route_to
 from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 
@@ -70,8 +71,8 @@ class AddListener(DraftListener, Protocol):
     def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
         """Return whether to commit `paths`, without the `excluded` changes. A refused HEAD has no plan."""
 
-    def pushed(self, id_: str) -> None:
-        """Report that the assignment's commit is on origin's main."""
+    def pushed(self, title: str) -> None:
+        """Report that the commit is on origin's main."""
 
     def waiting(self, reason: str) -> None:
         """Report a new reason why the service is not ready."""
@@ -83,20 +84,10 @@ class AddListener(DraftListener, Protocol):
 def add_service(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> AddResult:
     """Add the service, or resume adding it, until it runs or needs a merge or an approval."""
     name = request.name
-    own = AddCommit(request.folder, name)
-    branch = own.branch()
-    if branch == "main" and own.fast_forward(own.title()):
-        listener.fast_forwarded()
-    head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
-    if branch == "main":
-        for node, proposed in own.proposed_branches().items():
-            is_requested = node == request.node or not (request.node or head.assignments_of(name))
-            if is_requested and f"{name}@{node}" not in head.mesh.assignments:
-                proposal = ensure_pull_request(own.folder, proposed, own.title(node))
-                resolution, refused = open_mesh(own.folder, f"origin/{proposed}").resolve()
-                is_valid = not refused and f"{name}@{node}" in resolution.mesh.assignments
-                wired = list(connections(resolution, f"{name}@{node}")) if is_valid else []
-                return replace(_pull_request_result(own, node, proposal), connections=wired)
+    base = _update_clone(request, listener)
+    head, tree = open_mesh(request.folder, base.commit), open_mesh(request.folder)
+    if base.branch == "main" and (proposed := _find_proposed(request, base, head)):
+        return proposed
     source = source_module(tree, name, request.instance_of)
     addition = Addition(
         name=name,
@@ -119,68 +110,113 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
         *update_notes(after, related),
     ]
     listener.show_notes(notes)
-    _commit(addition, after, own, node, listener)
-    added = _push(request, own, node, listener) or _wait_until_running(request, after, node, listener)
+    change = _confirm_change(request, base, addition, after, node, listener=listener)
+    added = _publish(request, base, change, node, listener) or _wait_until_running(
+        request, after, node, listener
+    )
     added = replace(added, connections=wired, notes=[*notes, *added.notes])
     if added.secret is None:
         return added
-    return _with_password(
-        added, after, own.unshown_password_marker(node) if request.read_password else None, request.vault_host
-    )
+    unshown = _unshown_password_marker(request, node) if request.read_password else None
+    return _with_password(added, after, unshown, request.vault_host)
 
 
 def mark_password_shown(request: AddRequest, added: AddResult) -> None:
     """Record that the operator has seen the result's password, if any, so that it is shown only once."""
     if added.password is not None and added.assignment is not None:
-        fsops.remove(
-            AddCommit(request.folder, request.name).unshown_password_marker(node_of(added.assignment))
-        )
+        fsops.remove(_unshown_password_marker(request, node_of(added.assignment)))
 
 
-def _commit(addition: Addition, after: Checkout, own: AddCommit, node: str, listener: AddListener) -> None:
-    """Write and commit the addition once the listener confirms it, unless it is already committed."""
-    head, tree = addition.head, addition.tree
-    if not (paths := changed_paths(head, after)):
-        return
-    old, refused = head.resolve()
-    plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
-    if not listener.confirm_commit(plan, paths, changed_paths(head, tree) - paths):
-        raise CommandError("nothing was written")
-    write_changes(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
-    if f"{own.module}@{node}" not in head.mesh.assignments:
-        fsops.write(own.unshown_password_marker(node), b"", 0o644)
-    own.commit(own.title(node), paths)
+def _unshown_password_marker(request: AddRequest, node: str) -> Path:
+    """Return the path of a marker that exists from the confirmation until the first password is shown."""
+    common = OperatorClone(request.folder).git("rev-parse", "--path-format=absolute", "--git-common-dir")
+    return Path(common) / f"gitmesh-unshown-{request.name}@{node}"
 
 
-def _push(request: AddRequest, own: AddCommit, node: str, listener: AddListener) -> AddResult | None:
-    """Publish the commit. Return None once origin's main has it, else an awaits-merge result."""
-    id_, branch = f"{own.module}@{node}", own.branch()
-    if branch != "main" and not (request.pull_request and own.unpushed()):
-        return AddResult(
-            result="awaits-merge",
-            assignment=id_,
-            notes=[f"{id_} is committed on the branch {branch}, and only main is deployed"],
-            next=[
-                f"git push -u origin {branch}",
-                f"git switch main && gitmesh add {own.module} --node {node}  # once merged",
-            ],
-        )
-    if own.unpushed():
-        if proposal := push_or_propose(own, own.title(node), pull_request=request.pull_request):
-            return _pull_request_result(own, node, proposal)
-        listener.pushed(id_)
+def _update_clone(request: AddRequest, listener: AddListener) -> Base:
+    clone = OperatorClone(request.folder)
+    if clone.branch() != "main" and not request.pull_request:
+        return Base.at_head(clone)
+    previous = clone.head()
+    base = prepare_clone(
+        clone, lambda change: adds_only(change, request.name), pull_request=request.pull_request
+    )
+    if base.commit != previous:
+        listener.fast_forwarded()
+    return base
+
+
+def _find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult | None:
+    """Return the result of an earlier run whose pull request is not merged yet."""
+    name = request.name
+    for branch, change in proposed_changes(base.clone).items():
+        node = added_node(change, name)
+        is_requested = node == request.node or not (request.node or head.assignments_of(name))
+        if node and is_requested and f"{name}@{node}" not in head.mesh.assignments:
+            proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
+            resolution, refused = change.after.resolve()
+            wired = [] if refused else list(connections(resolution, f"{name}@{node}"))
+            return replace(_pull_request_result(base, name, node, proposal), connections=wired)
     return None
 
 
-def _pull_request_result(own: AddCommit, node: str, proposal: PushedBranch) -> AddResult:
-    switch = "" if own.branch() == "main" else "git switch main && "
+def _confirm_change(
+    request: AddRequest, base: Base, addition: Addition, after: Checkout, node: str, *, listener: AddListener
+) -> MeshChange:
+    """Return the change to publish once the listener confirms it. It is empty if the service is committed."""
+    head, tree, id_ = addition.head, addition.tree, f"{request.name}@{node}"
+    paths = changed_paths(head, after)
+    if paths or base.unfinished.paths:
+        old, refused = (base.unfinished.before if base.unfinished.paths else head).resolve()
+        plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
+        if not listener.confirm_commit(
+            plan, paths | base.unfinished.paths, changed_paths(head, tree) - paths
+        ):
+            raise CommandError("nothing was written")
+    if id_ not in head.mesh.assignments:
+        fsops.write(_unshown_password_marker(request, node), b"", 0o644)
+    is_new = id_ not in head.mesh.assignments or bool(base.unfinished.paths)
+    return MeshChange(
+        f"Add {id_}" if is_new else f"Configure {id_}",
+        files={path: after.files.get(path) for path in paths},
+        drafts={path: tree.files.get(path) for path in paths},
+        pull_request=request.pull_request,
+    )
+
+
+def _publish(
+    request: AddRequest, base: Base, change: MeshChange, node: str, listener: AddListener
+) -> AddResult | None:
+    """Publish the change. Return None once origin's main has it, else an awaits-merge result."""
+    id_, is_new = f"{request.name}@{node}", bool(change.files or base.clone.unpushed())
+    if base.branch != "main" and not (request.pull_request and is_new):
+        if change.files:
+            commit_without_push(base, change)
+        return AddResult(
+            result="awaits-merge",
+            assignment=id_,
+            notes=[f"{id_} is committed on the branch {base.branch}, and only main is deployed"],
+            next=[
+                f"git push -u origin {base.branch}",
+                f"git switch main && gitmesh add {request.name} --node {node}  # once merged",
+            ],
+        )
+    if proposal := publish(base, change):
+        return _pull_request_result(base, request.name, node, proposal)
+    if is_new:
+        listener.pushed(change.title)
+    return None
+
+
+def _pull_request_result(base: Base, name: str, node: str, proposal: PushedBranch) -> AddResult:
+    switch = "" if base.branch == "main" else "git switch main && "
     return AddResult(
         result="awaits-merge",
-        assignment=f"{own.module}@{node}",
+        assignment=f"{name}@{node}",
         pull_request=proposal,
         notes=[proposal.describe()],
         next=[
-            f"{switch}gitmesh add {own.module} --node {node}  # once merged",
+            f"{switch}gitmesh add {name} --node {node}  # once merged",
             f"git push origin --delete {shlex.quote(proposal.branch)}  # to drop it",
         ],
     )

@@ -12,11 +12,13 @@ from msgspec import Struct
 from gitmesh.app.backup.probe import NO_CREDENTIAL
 from gitmesh.app.backup.storage import AskSecret, check_sftp_path, find_host_key, read_credential
 from gitmesh.app.backup.storage_check import check_storage
-from gitmesh.app.edits.save_edits import edit_errors, exposed_input_warnings, write_changes
+from gitmesh.app.edits.save_edits import edit_errors, exposed_input_warnings
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.hand import hand_secret
 from gitmesh.app.log import warn
-from gitmesh.app.publish.publish import push_or_propose
+from gitmesh.app.publish.base import prepare_clone
+from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
 from gitmesh.app.waiting.sync_rounds import Goal, Round
@@ -30,8 +32,11 @@ from gitmesh.core.model.schedule import TIME_LIST_HINT, misread_time_list
 from gitmesh.host.backup.restic import storage_host
 from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.report.status import MeshStatus
+from gitmesh.trust.sops_rules import RULES
 
-_TITLE = "Configure backups"
+_OWN_KEYS = tuple(
+    f"backup.{key}" for key in ("url", "host-key", "s3-region", "s3-lookup", "schedule", "append-only")
+)
 _BLOCKS_BACKUPS = (
     *(Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT, Reason.NODE_LEFT),
     *(Reason.NODE_PAUSED, Reason.DEPLOY_REFUSED, Reason.EXPIRED),
@@ -54,18 +59,23 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     """Commit changed settings and push them, or open a pull request. Return the remaining commands."""
     clone = OperatorClone(request.folder)
-    if clone.branch() == "main":
-        clone.fast_forward(_TITLE)
+    base = prepare_clone(clone, _configures_backups, pull_request=True)
     if has_uncommitted(request.folder, "mesh.yaml"):
         raise CommandError("mesh.yaml has uncommitted changes\ncommit or discard them first")
-    checkout = open_mesh(request.folder)
-    if changes := _changed_files(checkout, request, ask):
-        write_changes(checkout, changes)
-        clone.commit(_TITLE, changes)
-    if (proposal := push_or_propose(clone, _TITLE)) is None:
+    checkout = open_mesh(request.folder, base.commit)
+    title = "Change the backup settings" if checkout.mesh.backup else "Enable backups"
+    if (proposal := publish(base, MeshChange(title, _changed_files(checkout, request, ask)))) is None:
         return []
     warn(proposal.describe())
     return ["git switch main  # once the pull request is merged"]
+
+
+def _configures_backups(change: CommittedChange) -> bool:
+    """Return whether the change has only what this command writes."""
+    others = change.paths - {f"handed/{CREDENTIAL}.yaml", RULES, "mesh.yaml"}
+    if "mesh.yaml" in change.paths:
+        return not others and change.edits_only("mesh.yaml", _OWN_KEYS)
+    return not others and f"handed/{CREDENTIAL}.yaml" in change.paths
 
 
 def _changed_files(

@@ -24,17 +24,20 @@ from gitmesh.app.edits.restore_request import (
     reset_images,
     saved_data,
 )
-from gitmesh.app.edits.save_edits import Changes, write_changes
+from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.publish.publish import push_or_propose
+from gitmesh.app.names import matching_ids
+from gitmesh.app.publish.base import prepare_clone
+from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import is_running, restore_phase
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.local_git import has_uncommitted
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.mesh import Assignment
@@ -88,13 +91,10 @@ def request_restore(
     if clone.branch() != "main":
         raise CommandError("a restore must start from main", "git switch main")
     status = collect_status(folder, credentials)
-    if not clone.unpushed():
-        clone.fast_forward()  # the service may have been merged since the last pull
-    id_ = find_restore_subject(open_mesh(folder), status, name).assignment
-    clone.fast_forward(title := f"Restore {id_} to ")
-    main = open_mesh(folder, "HEAD")
+    base = prepare_clone(clone, lambda change: _requests_restore(change, name))
+    main = open_mesh(folder, base.commit)
     saved = find_restore_subject(main, status, name)
-    checkout = saved.checkout
+    id_, checkout = saved.assignment, saved.checkout
     source = None if options.from_ is None else require_copy_source(checkout, id_, options.from_)
     owner = find_restore_subject(main, status, source.id) if source else saved
     if not owner.points:
@@ -105,20 +105,30 @@ def request_restore(
         )
     restore, changes = _plan_restore(checkout, status, id_, owner.points, options, source=source)
     restore = replace(restore, is_reassigned=bool(saved.changes))
-    title += in_utc(restore.point.time) + (f" of {source.id}" if source else "")
+    title = f"Restore {id_} to {in_utc(restore.point.time)}" + (f" of {source.id}" if source else "")
     if changes or not _is_under_way(main.with_files(saved.changes), status, restore):
         draft, _ = open_assignment(checkout.with_files(changes), id_)
         put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
         if source:
             draft.put(["restore", "from"], checkout.record.of(source.id).as_)
         changes = {**saved.changes, **changes, draft.path: draft.blob}
-        if has_uncommitted(folder, *changes):
-            raise CommandError(f"there are uncommitted changes in {' or '.join(changes)}", "git status")
+        require_separable(base, MeshChange(title, changes))
         _require_valid(main.with_files(changes))
+    if changes or base.unfinished.paths:
         confirm(restore)
-        write_changes(open_mesh(folder), changes)
-        clone.commit(title, changes)
-    return restore, push_or_propose(clone, title)
+    return restore, publish(base, MeshChange(title, changes))
+
+
+def _requests_restore(change: CommittedChange, name: str) -> bool:
+    """Return whether the change has only a restore of the application `name`, and the images for it."""
+    for id_, assignment in change.after.mesh.assignments.items():
+        earlier = change.before.mesh.assignments.get(id_)
+        is_named = name == identity_of(assignment, None) or matching_ids(name, [id_])
+        if is_named and assignment.restore and assignment.restore != (earlier and earlier.restore):
+            module = change.after.mesh.modules.get(assignment.module)
+            others = change.paths - {assignment.at.file, module and module.at.file}
+            return all(change.edits_only(path, ["allow"]) for path in others)
+    return False
 
 
 def _require_valid(after: Checkout) -> None:

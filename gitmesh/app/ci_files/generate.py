@@ -9,8 +9,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.nodes.own_wheel import WHEEL, build_requirements, build_wheel
-from gitmesh.app.workspace.local_git import committed_text, git_output
-from gitmesh.repo.git.run import query_git
+from gitmesh.app.workspace.local_git import committed_bytes, committed_text, git_output
 
 TEMPLATES = Path(__file__).parent / "templates"
 _CHECK_TEMPLATES = {
@@ -72,9 +71,17 @@ def pinned_version_changes(folder: Path, revision: str) -> dict[str, bytes | Non
         pinned = _pinned_version(kind)
         changes |= {path: None for path in wheels if path not in pinned}
         for path, content in pinned.items():
-            if query_git(folder, "cat-file", "blob", f"{revision}:{path}").stdout != content:
+            if committed_bytes(folder, revision, path) != content:
                 changes[path] = content
     return changes
+
+
+def pins_version(path: str) -> bool:
+    """Return whether `path` is one of the generated files that select the gitmesh version of CI."""
+    patterns = [
+        f".{kind}/{name}" for kind in _CHECK_TEMPLATES for name in ("gitmesh-*.whl", "requirements.txt")
+    ]
+    return any(fnmatch.fnmatch(path, each) for each in patterns)
 
 
 def _pinned_version(kind: str) -> dict[str, bytes]:

@@ -50,6 +50,8 @@ class WriteLog(Struct):
     before: dict[str, bytes | None] = field(default_factory=dict)
     after: dict[str, bytes | None] = field(default_factory=dict)
     up_to_date: set[str] = field(default_factory=set)
+    title: str = ""
+    """The commit subject, if the command's arguments do not say what changed."""
 
 
 _write_log: ContextVar[WriteLog] = ContextVar("write_log")
@@ -221,6 +223,11 @@ def recording_writes() -> Iterator[WriteLog]:
         yield _write_log.get()
     finally:
         _write_log.reset(token)
+
+
+def name_change(title: str) -> None:
+    """Set the subject of the commit that publishes the files of the current command."""
+    _write_log.get(WriteLog()).title = title
 
 
 def _write_or_remove(root: RootDir, path: str, blob: bytes | None) -> None:

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from pathlib import Path
+from collections.abc import Iterator
 
-from gitmesh.app.ci_files.generate import CiFiles
+from gitmesh.app.ci_files.generate import CiFiles, pins_version
 from gitmesh.app.edits.save_edits import edit_errors
-from gitmesh.app.errors import CommandError
 from gitmesh.app.forge_setup.ssh_access import find_host_keys
-from gitmesh.app.publish.publish import PushFailedError, push_or_propose
-from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.deploy.standby import ROLE_VARIABLE
 from gitmesh.forge.base import Forge
-from gitmesh.fsops import RootDir
-from gitmesh.repo.git.run import query_git
 from gitmesh.repo.yaml.edit import put, put_in_block
 
 COMMIT_TITLE = "Set up the forge"
@@ -38,44 +34,23 @@ def setup_changes(
             host_keys = [] if forge.awaits_creation else find_host_keys(origin)
             for key, value in {"kind": forge.kind, "url": forge.url, "host-keys": host_keys}.items():
                 blob = put_in_block(blob, "forge", key, value, None)
-    return changes_to_commit(
-        folder, {**dict.fromkeys(ci.replaced_wheels(folder)), **files, "mesh.yaml": blob}
-    )
+    wanted = {**dict.fromkeys(ci.replaced_wheels(folder)), **files, "mesh.yaml": blob}
+    return {
+        path: content for path, content in wanted.items() if committed_bytes(folder, "HEAD", path) != content
+    }
 
 
-def changes_to_commit(folder: Path, wanted: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
-    """Return the `wanted` files that differ from HEAD. Raise `CommandError` if the operator edited one."""
-    changes = {}
-    for path, content in wanted.items():
-        shown = query_git(folder, "cat-file", "blob", f"HEAD:{path}")
-        committed = None if shown.returncode else shown.stdout
-        if committed != content:
-            # An interrupted run may have written the file already.
-            if (folder / path).exists() and (folder / path).read_bytes() not in (committed, content):
-                raise CommandError(f"{path} has uncommitted changes\ncommit and push them, or stash them")
-            changes[path] = content
-    return changes
+def sets_up_forge(change: CommittedChange, ci: CiFiles) -> bool:
+    """Return whether the change has only what `setup_changes` returns, in this or an earlier release."""
+    generated = {**ci.files, **dict(_polling_controller(change.before))}
 
+    def is_own(path: str) -> bool:
+        if path == "mesh.yaml":
+            return change.edits_only(path, ("origin", "mailbox", "forge"))
+        content = committed_bytes(change.clone.folder, change.commit, path)
+        return pins_version(path) or (path in generated and content == generated[path])
 
-def commit_changes(
-    clone: OperatorClone, changes: Mapping[str, bytes | None], title: str = COMMIT_TITLE
-) -> None:
-    with RootDir(clone.folder) as root:
-        for path, content in changes.items():
-            if content is None:
-                root.remove(path)
-            else:
-                root.write(path, content, 0o644)
-    clone.commit(title, changes)
-
-
-def push_or_drop(clone: OperatorClone, title: str = COMMIT_TITLE) -> PushedBranch | None:
-    """Publish a generated commit. Drop it if the push fails, so that the next run uses the latest main."""
-    try:
-        return push_or_propose(clone, title)
-    except PushFailedError:
-        clone.git("checkout", "--quiet", "-B", "main", "origin/main")
-        raise
+    return bool(change.paths) and all(map(is_own, change.paths))
 
 
 def cancel_hint(clone: OperatorClone) -> str:

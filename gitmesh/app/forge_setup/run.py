@@ -15,8 +15,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.forge_setup.mesh_files import (
     COMMIT_TITLE,
     cancel_hint,
-    commit_changes,
-    push_or_drop,
+    sets_up_forge,
     setup_changes,
     yields_to_ci,
 )
@@ -35,6 +34,8 @@ from gitmesh.app.forge_setup.ssh_access import (
 )
 from gitmesh.app.forge_setup.switch_goal import SwitchStage
 from gitmesh.app.keys.deploy_keys import NeededKeys, nodes_under_review, plan_deploy_keys, repository_name
+from gitmesh.app.publish.base import Base, update_main
+from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publish, require_separable
 from gitmesh.app.roles.history import History
 from gitmesh.app.status.mesh_status import status_reader
 from gitmesh.app.waiting.await_deployment import await_deployment
@@ -139,12 +140,15 @@ class _Setup(Struct):
             is_same_repository(source, each) for each in (self.origin.url, _url(self.origin))
         )
         old = None if is_home else source
-        before, controller = self._check_mesh(source, old)
+        base = self._update_clone(source, ci)
+        before, controller = self._check_mesh(old)
         moved_to = self._check_repositories(before, old, ci)
 
         origin, mailbox = _url(self.origin), _url(self.mailbox)
         changes = {} if moved_to else setup_changes(before, self.origin, origin, mailbox, ci)
         after = before.with_files({path: changes[path] for path in changes.keys() & before.files.keys()})
+        change = MeshChange(COMMIT_TITLE, changes)
+        require_separable(base, change)
         self._apply(plan_access(self.origin, self.mailbox))
         if "mesh.yaml" in changes and not self.options.dry_run:
             check_deploy_keys(self.origin)
@@ -152,15 +156,14 @@ class _Setup(Struct):
             if source and before.mesh.mailbox != mailbox and not self.options.dry_run:
                 is_shared = before.mesh.mailbox in ("", before.mesh.origin)
                 self.clone.git("config", PREVIOUS_MAILBOX, source if is_shared else before.mesh.mailbox)
-            self._step(
-                "files", f"commit {', '.join(sorted(changes))}", partial(commit_changes, self.clone, changes)
-            )
+            commit = partial(self._publish if source else commit_without_push, base, change)
+            self._step("files", f"commit {', '.join(sorted(changes))}", commit)
+        elif source and not self.options.dry_run:
+            self._publish(base, change)  # an earlier release may have left the commit unpushed
         if source is None:
             self._step("history", "push main", partial(self._push_first, origin))
-        elif not self.options.dry_run and (proposal := push_or_drop(self.clone)):
-            self.result.waiting["main"] = f"a merge; {proposal.describe()}"
-            if "mesh.yaml" in changes:
-                return
+        elif "main" in self.result.waiting and "mesh.yaml" in {*changes, *base.unfinished.paths}:
+            return
 
         if moved_to or self.options.dry_run:
             ready = fetch_progress(after, old)
@@ -189,8 +192,11 @@ class _Setup(Struct):
             if any(each.repository == requests.full_name for each in self.result.changes):
                 self.result.notes += manual_preview_steps(requests, previews)
 
-    def _check_mesh(self, source: str | None, old: str | None) -> tuple[Checkout, str]:
-        """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""
+    def _publish(self, base: Base, change: MeshChange) -> None:
+        if proposal := publish(base, change):
+            self.result.waiting["main"] = f"a merge; {proposal.describe()}"
+
+    def _update_clone(self, source: str | None, ci: CiFiles) -> Base:
         folder = self.clone.folder
         if git_output(folder, "rev-parse", "--verify", "HEAD:mesh.yaml") is None:
             commit = "git init --object-format=sha1 -b main && git add -A && git commit -m 'Create the mesh'"
@@ -199,8 +205,11 @@ class _Setup(Struct):
             raise CommandError("this clone is not on main", "git switch main")
         if has_uncommitted(folder, "trust", "nodes"):
             raise CommandError("trust/ or nodes/ has uncommitted changes\ncommit or stash them", "git status")
-        if source:
-            self.clone.fast_forward(COMMIT_TITLE)
+        return update_main(self.clone, partial(sets_up_forge, ci=ci)) if source else Base.at_head(self.clone)
+
+    def _check_mesh(self, old: str | None) -> tuple[Checkout, str]:
+        """Return the committed mesh and its controller's node (or ""). Raise if the mesh cannot be set up."""
+        folder = self.clone.folder
         checkout = open_mesh(folder, "HEAD")
         resolution, refusals = checkout.resolve()
         if refusals:
@@ -287,7 +296,7 @@ class _Setup(Struct):
 
         def switch_clone() -> None:
             self.clone.git("remote", "set-url", "origin", origin)
-            self.clone.fast_forward()
+            update_main(self.clone)
 
         if not is_frozen:
             self._step("freeze", f"stop deploying from {without_credentials(old)}", freeze)

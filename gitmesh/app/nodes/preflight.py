@@ -26,9 +26,9 @@ from gitmesh.app.nodes.dns_challenge import (
 from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
 from gitmesh.app.nodes.proxy_setup import GUIDE
 from gitmesh.app.nodes.ufw import UFW_IS_ENABLED
-from gitmesh.app.publish.add_commit import is_in_sync_with_origin
 from gitmesh.app.remote.access import HERE, ssh_settings
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.local_git import is_in_sync_with_origin
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_loopback
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh

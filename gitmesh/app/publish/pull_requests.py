@@ -1,27 +1,27 @@
-"""Turn an edit into a branch on origin and a pull request."""
+"""Name a change's branch, and open or find its pull request."""
 
 from __future__ import annotations
 
 import hashlib
 import re
-import shlex
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh.app.checks.plan import UnresolvedCommitError, plan_checkout
 from gitmesh.app.errors import CommandError
+from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
-from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import FORGES, normalise_url, open_forge
 from gitmesh.repo.git.run import RepoError
 from gitmesh.report import markdown
 from gitmesh.report.plan import as_markdown
 
-_PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
+_DIGEST_LENGTH = 7
 
 
 class PushedBranch(Struct, frozen=True):
@@ -36,19 +36,6 @@ class PushedBranch(Struct, frozen=True):
             return f"pull request: {self.url}"
         link = f": {self.url}" if self.url else ""
         return f"pushed the branch {self.branch}, but {self.problem}\nopen the pull request yourself{link}"
-
-
-def propose_commits(clone: OperatorClone, title: str) -> PushedBranch:
-    """Push the current branch and open its pull request. Unpushed commits of main move to a new branch."""
-    current = clone.branch()
-    branch = _move_to_new_branch(clone, title) if current == "main" else current
-    pushed = clone.run_git("push", "--quiet", "--set-upstream", "origin", f"refs/heads/{branch}")
-    if pushed.returncode:
-        message = f"the change is committed on the branch {branch}, but the push failed:\n"
-        raise CommandError(message + format_git_output(pushed), f"git push origin {shlex.quote(branch)}")
-    return ensure_pull_request(
-        clone.folder, branch, title, next(iter(_PUSH_LINK.findall(pushed.stderr)), None)
-    )
 
 
 def ensure_pull_request(folder: Path, branch: str, title: str, link: str | None = None) -> PushedBranch:
@@ -78,16 +65,38 @@ def unmerged_requests(folder: Path) -> list[str]:
     return [each.url for each in requests if each.branch in listed.splitlines() and not each.from_fork]
 
 
-def find_proposal(folder: Path, title: str) -> PushedBranch | None:
-    """Return the unmerged branch that any clone proposed under `title`, unless its request was closed."""
-    pattern = f"refs/remotes/origin/{_branch_name(title, '[0-9a-f]' * 7)}"
-    listed = git_output(
-        folder, "for-each-ref", "--no-merged=origin/main", "--format=%(refname:lstrip=3)", pattern
-    )
-    if not listed:
+def name_proposal(clone: OperatorClone, commit: str, title: str) -> str:
+    """Return the branch for a commit that needs a pull request.
+
+    The name ends in a digest of the base and the content, so only a repetition of a change reuses a branch.
+    """
+    base = clone.git("merge-base", commit, "origin/main")
+    content = clone.git("rev-parse", base, f"{commit}^{{tree}}")
+    digest = hashlib.sha256(content.encode()).hexdigest()[:_DIGEST_LENGTH]
+    if existing := _unmerged_branches(clone, digest):
+        return existing[0]
+    return "-".join((*re.findall(r"[a-z0-9]+", title.lower()[:60]), digest))
+
+
+def proposed_changes(clone: OperatorClone) -> dict[str, CommittedChange]:
+    """Return the changes that gitmesh has proposed from any clone and that main lacks, by branch."""
+    changes = {}
+    for branch in _unmerged_branches(clone, "[0-9a-f]" * _DIGEST_LENGTH):
+        tip = f"refs/remotes/origin/{branch}"
+        if not (fork := git_output(clone.folder, "merge-base", "origin/main", tip)):
+            continue
+        change = CommittedChange(clone, fork, tip)
+        if not _was_squashed(change):
+            changes[branch] = change
+    return changes
+
+
+def find_proposal(clone: OperatorClone, is_own: Recogniser) -> PushedBranch | None:
+    """Return the proposed change that `is_own` recognises, unless its pull request was closed."""
+    branches = [branch for branch, change in proposed_changes(clone).items() if is_own(change)]
+    if not branches:
         return None
-    branches = listed.splitlines()
-    if not (location := reviewed_forge(folder)):
+    if not (location := reviewed_forge(clone.folder)):
         return PushedBranch(branches[0], None, "it is not merged yet")
     try:
         requests = open_forge(location.kind, location.url).pull_requests()
@@ -97,8 +106,16 @@ def find_proposal(folder: Path, title: str) -> PushedBranch | None:
     return next((PushedBranch(each.branch, each.url) for each in found), None)
 
 
-def _branch_name(title: str, suffix: str) -> str:
-    return "-".join((*re.findall(r"[a-z0-9]+", title.lower()[:60]), suffix))
+def _unmerged_branches(clone: OperatorClone, digest: str) -> list[str]:
+    listing = ("for-each-ref", "--no-merged=origin/main", "--format=%(refname:lstrip=3)")
+    return clone.git(*listing, f"refs/remotes/origin/*-{digest}").splitlines()
+
+
+def _was_squashed(change: CommittedChange) -> bool:
+    """Return whether main has changed every file of a proposal. Only that shows a squash or a rebase."""
+    listing = ("log", "--format=", "--name-only", "--no-renames", "-z", f"{change.parent}..origin/main")
+    changed_on_main = change.clone.run_git(*listing, "--", *change.paths).stdout.split("\0")
+    return change.paths <= {*changed_on_main}
 
 
 def _plan_body(folder: Path, branch: str) -> str:
@@ -114,18 +131,3 @@ def _plan_body(folder: Path, branch: str) -> str:
     except (CommandError, RepoError):
         return "The plan could not be computed. Run `gitmesh plan` on this branch."
     return f"As of {head.commit}:\n\n{as_markdown(change.plan, change.head.record_note())}"
-
-
-def _move_to_new_branch(clone: OperatorClone, title: str) -> str:
-    """Move main's unpushed commits to a branch, and return its name.
-
-    The name depends on the base and the content, so only a repetition of the same edit reuses a branch.
-    """
-    base = clone.git("merge-base", "HEAD", "origin/main")
-    digest = hashlib.sha256(clone.git("rev-parse", base, "HEAD^{tree}").encode()).hexdigest()
-    branch = _branch_name(title, digest[:7])
-    if not git_output(clone.folder, "branch", "--list", branch):
-        published = git_output(clone.folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}")
-        clone.git("branch", "--no-track", branch, published or "HEAD")
-    clone.git("checkout", "--quiet", "-B", "main", base)  # unlike a reset, this keeps staged changes
-    return branch

@@ -29,6 +29,7 @@ from gitmesh.app.nodes.preflight import (
     ssh_address,
     survey_first_node,
 )
+from gitmesh.app.publish.base import update_main
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
 from gitmesh.app.recover.point_choice import FallbackConsent, choose_point
@@ -105,7 +106,7 @@ class RecoveryPlan(Struct, kw_only=True):
     old_controller_keys: tuple[str, ...] = ()
     done: list[str] = []
     commit: str = ""
-    """The latest commit of this recovery, which leaves main when it is proposed."""
+    """The commit that 0.4.0 took off main to propose it. Its push may have failed."""
     proposal: str = ""
     """The pull request that the current stage waits for."""
 
@@ -203,7 +204,7 @@ def prepare_takeover(
     clone = OperatorClone(Path(options.url))
     if clone.branch() != "main" or clone.git("status", "--porcelain"):
         raise CommandError("the clone must be on main, without changes or untracked files", "git status")
-    clone.fast_forward()
+    update_main(clone)
     checkout = open_mesh(clone.folder)
     if checkout.mesh.backup:
         raise UsageError(f"this mesh has backups\npass their URL instead: {checkout.mesh.backup.url}")
@@ -291,7 +292,7 @@ def _clone_backup(folder: Path, lost: Sequence[str], *, is_intact: bool = False)
     elif host not in lost and (is_intact or host != checkout.mesh.vault):
         name = _origin_name(checkout) if host == checkout.mesh.vault else host
         try:
-            clone.fast_forward()
+            update_main(clone)
         except CommandError as error:  # its suggested command needs this clone, which is discarded
             raise CommandError(
                 f"{error.message}\ncheck your access to the git host; if it is permanently lost, "

@@ -4,20 +4,27 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
 
 from gitmesh import fsops
-from gitmesh.app.edits.save_edits import write_changes
+from gitmesh.app.edits.save_edits import Changes, write_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root, load_root_chain
-from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.remote_enrol import enrol_on
-from gitmesh.app.publish.publish import push_main
-from gitmesh.app.publish.pull_requests import propose_commits
+from gitmesh.app.publish.base import Base, update_main
+from gitmesh.app.publish.publisher import MeshChange, publish
+from gitmesh.app.recover.commits import (
+    key_changes,
+    replaces_keys,
+    requests_data,
+    revoked_file,
+    with_roles_moved,
+)
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
 from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
@@ -26,12 +33,9 @@ from gitmesh.app.roles.controller_access import generate_forge_keys
 from gitmesh.app.roles.old_nodes import find_node, reconnect_script
 from gitmesh.app.roles.remote_genesis import generate_remote_keys
 from gitmesh.app.roles.seats import (
-    CONTROLLER,
     GIT,
     find_holder,
-    host_git,
     reencrypt_storage_credential,
-    take_seat,
     with_role_keys,
 )
 from gitmesh.app.waiting.await_restore import await_restore
@@ -122,14 +126,7 @@ class MeshRecovery(Struct, frozen=True):
     def _move_roles(self) -> None:
         """Revoke the lost nodes, which releases their seats. The seats decide which keys the node enrols."""
         plan, checkout = self.plan, self._open()
-        revoked = (_revoked(checkout, name) for name in plan.lost)
-        after = checkout.with_files({each.path: each.blob for each in revoked})
-        if plan.is_controller:
-            after = take_seat(after, CONTROLLER, plan.node).after()
-        if plan.hosts_git:
-            after = host_git(after, plan.machine(after))
-        elif (holder := find_holder(after, GIT)) and holder.node in plan.gone:
-            after = after.with_files({holder.at.file: None})  # the forge has replaced its repository
+        after = with_roles_moved(checkout, plan)
         if plan.is_intact and after.mesh.forge and after.mesh.forge.host_keys:
             after = after.with_files(generate_forge_keys(after, plan.node, plan.host))
         write_changes(checkout, checkout.differing({**dict.fromkeys(checkout.files), **after.files}))
@@ -143,7 +140,7 @@ class MeshRecovery(Struct, frozen=True):
             entries: dict[str, Json] = {"public": plan.public, "address": plan.address or node.address}
             if node.wireguard:
                 entries["wireguard"] = {"endpoint": endpoint_at(plan.public, port_of(node.endpoint))}
-            enrol_on(checkout, _revoked(checkout, plan.node).put(entries), plan.host, self.on_step)
+            enrol_on(checkout, revoked_file(checkout, plan.node).put(entries), plan.host, self.on_step)
         elif keys := checkout.mesh.nodes[plan.node].keys:
             remember_host(self.folder, keys.sign, plan.host)
         vault, controller = generate_remote_keys(plan.host, plan.node)
@@ -167,14 +164,16 @@ class MeshRecovery(Struct, frozen=True):
             reencrypt_storage_credential(self._open(), self.options.recovery_key)
 
     def _push_keys(self) -> None:
-        clone = OperatorClone(self.folder)
-        if self.plan.proposal:
-            clone.fast_forward()
-            if not self._has_new_keys(self._open()):
-                raise CommandError(self.plan.proposal)
-        elif not self._has_new_keys(self._open()):  # an earlier run stopped while proposing them
-            clone.git("merge", "--quiet", "--no-edit", self.plan.commit)
-        self._push(f"replace {', '.join(self.plan.gone) or 'the git host'}")
+        plan, clone = self.plan, OperatorClone(self.folder)
+        if plan.commit and not (plan.proposal or self._has_new_keys(self._open())):
+            clone.fast_forward(plan.commit)
+        base = update_main(clone, partial(replaces_keys, plan=plan))
+        committed, written = open_mesh(self.folder, base.commit), self._open()
+        if not self._has_new_keys(written):  # they left the clone with their pull request
+            missing = "the new keys are not in this clone\nmerge their pull request, or unstash them"
+            raise CommandError(plan.proposal or missing)
+        files = {} if self._has_new_keys(committed) else key_changes(committed, written, plan)
+        self._publish(base, f"replace {', '.join(plan.gone) or 'the git host'}", files)
 
     def _restore_vault(self) -> None:
         plan, checkout = self.plan, self._open()
@@ -208,10 +207,9 @@ class MeshRecovery(Struct, frozen=True):
 
     def _request_data(self) -> None:
         self._announce("Request the restore of the lost applications.")
-        OperatorClone(self.folder).fast_forward("")
-        checkout = self._open()
-        write_changes(checkout, restore_services(checkout, self.plan.services))
-        self._push("restore the lost data")
+        base = update_main(OperatorClone(self.folder), partial(requests_data, plan=self.plan))
+        checkout = open_mesh(self.folder, base.commit)
+        self._publish(base, "restore the lost data", restore_services(checkout, self.plan.services))
         if self.plan.is_controller:  # its job waits for a directory that this deployment creates
             self._run(ShellStep(self.plan.host, "gitmesh deploy"))
             if not newest_root(checkout.files).root.roles.merges:
@@ -236,16 +234,8 @@ class MeshRecovery(Struct, frozen=True):
         if not route.jump and (keys := checkout.mesh.nodes[node].keys):
             remember_host(self.folder, keys.sign, route.host)
 
-    def _push(self, subject: str) -> None:
-        clone = OperatorClone(self.folder)
-        # The operator may have put a key file in the clone between two runs.
-        tracked = clone.git("ls-files", "-z").split("\0")
-        if paths := clone.uncommitted() & {*tracked, *open_mesh(self.folder, quiet=True).files}:
-            clone.commit(_TITLE + subject, paths)
-        if clone.unpushed() and not push_main(clone):
-            self.plan.commit = clone.git("rev-parse", "HEAD")
-            self.plan.save(self.folder)
-            proposal = propose_commits(clone, _TITLE + subject)
+    def _publish(self, base: Base, subject: str, files: Changes) -> None:
+        if proposal := publish(base, MeshChange(_TITLE + subject, files)):
             self.plan.proposal = f"main is protected, so merge this change first\n{proposal.describe()}"
             self.plan.save(self.folder)
             raise CommandError(self.plan.proposal)
@@ -266,7 +256,3 @@ class MeshRecovery(Struct, frozen=True):
 
     def _announce(self, purpose: str) -> None:
         self.on_step(ShellStep(self.folder, "", purpose=purpose))
-
-
-def _revoked(checkout: Checkout, node: str) -> NodeFile:
-    return NodeFile(node, checkout.files[f"nodes/{node}.yaml"]).put({"state": "revoked"})

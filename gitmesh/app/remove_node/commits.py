@@ -2,21 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from enum import StrEnum
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from gitmesh.app.edits.save_edits import write_changes
-from gitmesh.app.errors import CommandError
-from gitmesh.app.log import warn
-from gitmesh.app.publish.publish import publish_edit
-from gitmesh.app.publish.pull_requests import find_proposal
+from gitmesh.app.publish.base import Base, update_main
+from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish
+from gitmesh.app.publish.pull_requests import PushedBranch, find_proposal
+from gitmesh.app.publish.scratch import temporary_worktree
+from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.trust.sops_rules import RULES
 from gitmesh.trust.succession import PENDING_ROOT_PATH
 
-_WRITING = "gitmesh.removal"
-"""The git setting with the title of the commit that is being written. Only a killed run leaves it set."""
+_KILLED_RUN = "gitmesh.removal"
+"""A git setting that shows that 0.4.0 was killed while it wrote or committed a stage in the clone."""
+_STAGE_FILES = (
+    *("assignments/", "nodes/", "trust/", "handed/", "rotations.", "choose.", "modules/gitmesh-"),
+    *("mesh.yaml", RULES),
+)
 SIGN_HINT = "have the other holders of root keys run `gitmesh trust sign --key FILE`, commit and push"
 
 
@@ -32,6 +42,15 @@ class RemovalState(StrEnum):
     AWAITS_DNS = "awaits-dns"
 
 
+class RemovalCommit(StrEnum):
+    """The commits of a removal. Each value is a subject without the old node's name."""
+
+    SERVICES = "Move the services of"
+    ROLES = "Move the roles of"
+    RETIREMENT = "Retire"
+    CANCELLATION = "Keep"
+
+
 class OperatorNeededError(Exception):
     """The removal continues once a person has taken the `steps`. All services run meanwhile."""
 
@@ -39,50 +58,73 @@ class OperatorNeededError(Exception):
         self.state, self.steps, self.pull_request = state, steps, pull_request
 
 
-def update_clone(clone: OperatorClone) -> None:
-    """Make the clone equal to origin's main, setting aside the unpublished edit of a killed run."""
-    if clone.branch() != "main":
-        raise CommandError("this clone is not on main", "git switch main")
-    if title := git_output(clone.folder, "config", _WRITING):
-        if clone.unpushed() == [title]:
-            clone.git("reset", "--quiet", "--keep", "HEAD^")
-        if paths := _uncommitted(clone):
-            clone.git("reset", "--quiet", "--", *paths)
-            clone.git("stash", "push", "--quiet", "--include-untracked", "--message", title, "--", *paths)
-            warn("stashed the uncommitted files of an interrupted run")
-        clone.git("config", "--unset", _WRITING)
-    if paths := _uncommitted(clone):
-        raise CommandError(f"{paths[0]} has uncommitted changes\ndeploy or stash them first", "git status")
-    clone.fast_forward()
+class StageCommits(Struct, frozen=True):
+    """The commits that remove the node `old`. Methods raise `CommandError` and `OperatorNeededError`."""
+
+    clone: OperatorClone
+    old: str
+
+    def update(self) -> Base:
+        """Make the clone's main equal to origin's."""
+        base = update_main(self.clone, self._is_left_by_killed_run)
+        if base.commit == base.start:
+            return base
+        self._publish(base, MeshChange(self.clone.subject(base.commit), {}), base.unfinished.paths)
+        return Base.at_head(self.clone)
+
+    def find_proposal(self, kind: RemovalCommit) -> PushedBranch | None:
+        return find_proposal(self.clone, lambda change: self._kind_of(change) is kind)
+
+    def publish(self, kind: RemovalCommit, write: Callable[[Checkout], None]) -> None:
+        """Publish what `write` changes in a temporary copy of main, unless it already awaits a merge."""
+        base = self.update()
+        if proposal := self.find_proposal(kind):
+            raise _awaits_merge(proposal)
+        with temporary_worktree(self.clone, base.commit, "removal") as worktree:
+            before = open_mesh(worktree.folder)
+            write(before)
+            after = open_mesh(worktree.folder, like=before)
+        files = before.differing({**dict.fromkeys(before.files), **after.files})
+        # A trust root differs each time that it is signed, so the killed run's cannot be compared.
+        signed = [path for path in files if path.startswith("trust/")] if self._was_killed() else []
+        change = MeshChange(f"{kind} {self.old}", files, drafts=files_on_disk(self.clone.folder, signed))
+        self._publish(base, change, files)
+
+    def _publish(self, base: Base, change: MeshChange, paths: Collection[str]) -> None:
+        # On main, an unsigned trust root would block all deployments.
+        needs_signatures = PENDING_ROOT_PATH in paths
+        proposal = publish(base, replace(change, pull_request=needs_signatures))
+        self.clone.run_git("config", "--unset", _KILLED_RUN)
+        if proposal:
+            raise _awaits_merge(proposal, *([f"on that branch, {SIGN_HINT}"] if needs_signatures else []))
+
+    def _is_left_by_killed_run(self, change: CommittedChange) -> bool:
+        has_only_stage_files = all(path.startswith(_STAGE_FILES) for path in change.paths)
+        return self._was_killed() and has_only_stage_files and self._kind_of(change) is not None
+
+    def _was_killed(self) -> bool:
+        return git_output(self.clone.folder, "config", _KILLED_RUN) is not None
+
+    def _kind_of(self, change: CommittedChange) -> RemovalCommit | None:
+        if not all(self.old in side.mesh.nodes for side in (change.before, change.after)):
+            return None
+        before, after = (Removal(side, self.old, "") for side in (change.before, change.after))
+        if before.node.successor and before.roles != after.roles:
+            return RemovalCommit.ROLES
+        if after.node.retired and not before.node.retired:
+            return RemovalCommit.RETIREMENT
+        if before.node.successor and not after.node.successor:
+            return RemovalCommit.CANCELLATION
+        has_fewer_services = len(after.assignments) < len(before.assignments)
+        if after.node.successor and (has_fewer_services or not before.node.successor):
+            return RemovalCommit.SERVICES
+        return None
 
 
-def publish_stage(clone: OperatorClone, title: str, write: Callable[[], None]) -> None:
-    """Commit and push what `write` changes. Raise `OperatorNeededError` if that needs a merge."""
-    steps = []
-    if not (proposal := find_proposal(clone.folder, title)):
-        clone.git("config", _WRITING, title)
-        try:
-            write()
-            paths = _uncommitted(clone)
-            # On main, an unsigned trust root would block all deployments.
-            steps = [f"on that branch, {SIGN_HINT}"] if PENDING_ROOT_PATH in paths else []
-            proposal = publish_edit(clone, title, paths, pull_request=bool(steps))
-        finally:
-            if paths := _uncommitted(clone):
-                clone.discard(paths)
-            clone.git("config", "--unset", _WRITING)
-    if proposal:
-        steps = [*proposal.describe().splitlines(), *steps, "merge it into main"]
-        raise OperatorNeededError(RemovalState.AWAITS_MERGE, *steps, pull_request=proposal.url)
+def _awaits_merge(proposal: PushedBranch, *steps: str) -> OperatorNeededError:
+    lines = [*proposal.describe().splitlines(), *steps, "merge it into main"]
+    return OperatorNeededError(RemovalState.AWAITS_MERGE, *lines, pull_request=proposal.url)
 
 
 def write_mesh(before: Checkout, after: Checkout) -> None:
     write_changes(before, before.differing({**dict.fromkeys(before.files), **after.files}))
-
-
-def _uncommitted(clone: OperatorClone) -> list[str]:
-    """Return the changed files of the mesh, without strays such as key files."""
-    if not (changed := clone.uncommitted()):
-        return []
-    trees = (open_mesh(clone.folder, revision, quiet=True) for revision in (None, "HEAD"))
-    return sorted(changed & {path for each in trees for path in each.files})

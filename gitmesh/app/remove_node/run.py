@@ -18,16 +18,15 @@ from gitmesh.app.keys.deploy_keys import update_node_keys
 from gitmesh.app.keys.next_root import RootSigning
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.retirement import retire_node
-from gitmesh.app.publish.pull_requests import find_proposal
 from gitmesh.app.remote.access import ssh_prefix_lookup
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
 from gitmesh.app.remote.ssh import SshError
 from gitmesh.app.remove_node.commits import (
     SIGN_HINT,
     OperatorNeededError,
+    RemovalCommit,
     RemovalState,
-    publish_stage,
-    update_clone,
+    StageCommits,
     write_mesh,
 )
 from gitmesh.app.remove_node.old_machine import OldMachine
@@ -62,31 +61,17 @@ class NodeRemoval(Struct, kw_only=True):
     """What the operator should know or do afterwards."""
 
     def preview(self) -> RemovalPreview:
-        removal = Removal.of(open_mesh(self.clone.folder).fetched(), self.old, self.to)
+        removal = Removal.of(open_mesh(self.clone.folder, "HEAD").fetched(), self.old, self.to)
         _check_has_target(removal)
         return preview_removal(removal)
 
     def run(self) -> None:
-        removal = self._read()
-        _check_has_target(removal)
-        if removal.new and removal.checkout.mesh.nodes[removal.new].state == "revoked":
-            raise RefusedError(
-                f"{removal.new} has left the mesh, so it cannot take over\n"
-                "see docs/how-to/replace-server.md#if-something-fails",
-                f"gitmesh node remove {self.old} --cancel",
-            )
-        self._role_move(removal).check_keys()
-        if removal.services or removal.databases or not (removal.node.successor or removal.node.retired):
-            self._move_services(removal)
-        if (removal := self._read()).roles:
-            self.waits.running(removal.affected, self.old)
-            self._publish_roles(self._read())
-        self._start_roles(self._read())
-        if not (removal := self._read()).node.retired:
-            self.waits.running(removal.affected, self.old)
-            self._require_dns(removal)
-            publish_stage(self.clone, f"Retire {self.old}", lambda: self._retire(removal))
-        self._shut_down(self._read())
+        self._check_start()
+        self._move_services()
+        self._move_roles()
+        self._start_roles()
+        self._retire()
+        self._shut_down()
 
     def cancel(self) -> None:
         removal = self._read()
@@ -96,12 +81,8 @@ class NodeRemoval(Struct, kw_only=True):
                 f"it is too late to cancel, because main moves the roles of {self.old}, or it has left\n"
                 "finish the removal, or see docs/how-to/replace-server.md#if-something-fails"
             )
-        for title in (
-            f"Move the services of {self.old}",
-            f"Move the roles of {self.old}",
-            f"Retire {self.old}",
-        ):
-            if proposal := find_proposal(self.clone.folder, title):
+        for kind in (RemovalCommit.SERVICES, RemovalCommit.ROLES, RemovalCommit.RETIREMENT):
+            if proposal := self._commits.find_proposal(kind):
                 self.notes.append(f"close {proposal.url or proposal.branch} without merging it")
         if removal.new:  # first, because main no longer names it once a pull request is merged
             self.notes += update_node_keys(self.clone.folder, removal.new)
@@ -112,15 +93,28 @@ class NodeRemoval(Struct, kw_only=True):
         if removal.node.successor:
             if dns_changes(removal):
                 self.notes.append(f"if you have changed DNS records, point them to {self.old} again")
-            after = removal.with_services_returned()
-            publish_stage(self.clone, f"Keep {self.old}", lambda: write_mesh(removal.checkout, after))
+            self._publish(RemovalCommit.CANCELLATION, _write_returned_services)
         self.waits.running(self._read().services)  # a lost successor never confirms the end of a transfer
         self._settle()
 
-    def _move_services(self, removal: Removal) -> None:
+    def _check_start(self) -> None:
+        removal = self._read()
+        _check_has_target(removal)
+        if removal.new and removal.checkout.mesh.nodes[removal.new].state == "revoked":
+            raise RefusedError(
+                f"{removal.new} has left the mesh, so it cannot take over\n"
+                "see docs/how-to/replace-server.md#if-something-fails",
+                f"gitmesh node remove {self.old} --cancel",
+            )
+        self._role_move(removal).check_keys()
+
+    def _move_services(self) -> None:
+        removal = self._read()
+        has_begun = removal.node.successor or removal.node.retired
+        if has_begun and not (removal.services or removal.databases):
+            return
         is_empty = not (removal.services or removal.roles or removal.merged)
-        title = f"Retire {self.old}" if is_empty else f"Move the services of {self.old}"
-        if not find_proposal(self.clone.folder, title):
+        if not self._commits.find_proposal(RemovalCommit.RETIREMENT if is_empty else RemovalCommit.SERVICES):
             self.waits.recorded(self.old)  # the record must know where all data is
             removal = self._read()
             preview = preview_removal(removal)
@@ -133,27 +127,31 @@ class NodeRemoval(Struct, kw_only=True):
             self.review(preview)
         if not is_empty:
             self._announce(f"Copy the data while the services run, then start them on {removal.new}.")
-            publish_stage(
-                self.clone, title, lambda: write_mesh(removal.checkout, removal.with_services_moved())
-            )
+            self._publish(RemovalCommit.SERVICES, _write_moved_services)
 
-    def _publish_roles(self, removal: Removal) -> None:
+    def _move_roles(self) -> None:
+        removal = self._read()
+        if not removal.roles:
+            return
+        self.waits.running(removal.affected, self.old)
+        removal = self._read()
         # Retiring in the same commit saves a pull request. The built-in git host needs none, and must move
         # before DNS does, because nodes may know it by one of the sites' names.
         retires = GIT not in removal.roles and not OldMachine(removal).needs_tunnel
         if retires:
             self._require_dns(removal)
 
-        def write() -> None:
+        def write(draft: Removal) -> None:
             self._announce("Move the roles. Once this commit is on main, --cancel no longer works.")
-            self._role_move(removal).write()
-            if retires and not (self.clone.folder / PENDING_ROOT_PATH).exists():
-                self._write_retirement()
+            self._role_move(draft).write()
+            if retires and not (draft.checkout.folder / PENDING_ROOT_PATH).exists():
+                self._write_retirement(draft.checkout.folder)
 
-        publish_stage(self.clone, f"Move the roles of {self.old}", write)
+        self._publish(RemovalCommit.ROLES, write)
 
-    def _start_roles(self, removal: Removal) -> None:
+    def _start_roles(self) -> None:
         """Let the new node take the roles that main gives it, and wait until the other nodes follow."""
+        removal = self._read()
         start = removal.at_start()
         if not start.roles:
             return
@@ -182,21 +180,31 @@ class NodeRemoval(Struct, kw_only=True):
             confirm = "when clients use the new address, add --dns-changed"
             raise OperatorNeededError(RemovalState.AWAITS_DNS, *changes, confirm)
 
-    def _write_retirement(self) -> None:
-        checkout = open_mesh(self.clone.folder).fetched()
+    def _write_retirement(self, folder: Path) -> None:
+        checkout = open_mesh(folder).fetched()
         removal = Removal(checkout, self.old, checkout.mesh.nodes[self.old].successor or "")
         write_mesh(checkout, removal.without_unused_servers())
-        edit = retire_node(open_mesh(self.clone.folder), self.old)
+        edit = retire_node(open_mesh(folder), self.old)
         write_changes(edit.checkout, edit.final_changes())
 
-    def _retire(self, removal: Removal) -> None:
-        """Write the retirement of a node whose roles already run elsewhere, so its keys can be deleted."""
-        self._write_retirement()
-        if (machine := OldMachine(removal)).needs_tunnel:
-            with suppress(SshError):  # an offline node can retire too, and the last stage reports it
-                machine.uninstall(self.on_step)
+    def _retire(self) -> None:
+        """Retire a node whose roles already run elsewhere, so that its keys can be deleted."""
+        removal = self._read()
+        if removal.node.retired:
+            return
+        self.waits.running(removal.affected, self.old)
+        self._require_dns(removal)
 
-    def _shut_down(self, removal: Removal) -> None:
+        def write(draft: Removal) -> None:
+            self._write_retirement(draft.checkout.folder)
+            if (machine := OldMachine(removal)).needs_tunnel:
+                with suppress(SshError):  # an offline node can retire too, and the last stage reports it
+                    machine.uninstall(self.on_step)
+
+        self._publish(RemovalCommit.RETIREMENT, write)
+
+    def _shut_down(self) -> None:
+        removal = self._read()
         self.waits.deployed()
         checkout = removal.checkout
         self.notes += update_node_keys(checkout.folder, self.old, revoke=True)
@@ -218,15 +226,30 @@ class NodeRemoval(Struct, kw_only=True):
         if result.outcome is not Outcome.HEALTHY:
             self.notes.append("the mesh is not healthy yet: gitmesh status")
 
+    @property
+    def _commits(self) -> StageCommits:
+        return StageCommits(self.clone, self.old)
+
     def _read(self) -> Removal:
-        update_clone(self.clone)
-        return Removal.of(open_mesh(self.clone.folder), self.old, self.to)
+        """Return the removal as origin's main has it. The working tree may have the operator's edits."""
+        return Removal.of(open_mesh(self.clone.folder, self._commits.update().commit), self.old, self.to)
+
+    def _publish(self, kind: RemovalCommit, write: Callable[[Removal], None]) -> None:
+        self._commits.publish(kind, lambda checkout: write(Removal.of(checkout, self.old, self.to)))
 
     def _role_move(self, removal: Removal) -> RoleMove:
         return RoleMove(removal, self.signing, self.recovery_key, self.on_step)
 
     def _announce(self, purpose: str) -> None:
         self.on_step(ShellStep(self.clone.folder, "", purpose=purpose))
+
+
+def _write_moved_services(draft: Removal) -> None:
+    write_mesh(draft.checkout, draft.with_services_moved())
+
+
+def _write_returned_services(draft: Removal) -> None:
+    write_mesh(draft.checkout, draft.with_services_returned())
 
 
 def _check_has_target(removal: Removal) -> None:

@@ -93,22 +93,22 @@ class RemovalWaits(Struct, frozen=True):
 
     def settled(self) -> WaitResult:
         """Wait as `gitmesh sync` does, and return the result even if something has failed."""
-        return await_deployment(open_mesh(self.folder), Goal(), self.minutes, self.on_waiting)
+        return await_deployment(open_mesh(self.folder, "HEAD"), Goal(), self.minutes, self.on_waiting)
 
     def _has_transfers(self, node: str | None) -> bool:
-        transfers = open_mesh(self.folder).fetched().record.transfers
+        transfers = open_mesh(self.folder, "HEAD").fetched().record.transfers
         return any(node in each.spec.data_nodes for each in transfers.values())
 
     def _run_controller(self, round_: Round) -> None:
         if controller := node_of(round_.status.controller):
-            ShellStep(route_in(open_mesh(self.folder), controller), f"{START_DEPLOY} || true").run()
+            ShellStep(route_in(open_mesh(self.folder, "HEAD"), controller), f"{START_DEPLOY} || true").run()
 
     def _lost_successor_advice(self, round_: Round, old: str) -> list[str]:
         """Return the way out if the new node is unreachable during a copy. Status takes minutes to notice."""
         phases = {
             phase for each in round_.status.nodes if each.node == old for phase in each.transfers.values()
         }
-        checkout = open_mesh(self.folder)
+        checkout = open_mesh(self.folder, "HEAD")
         new = checkout.mesh.nodes[old].successor
         if not new or phases <= {*OUTCOMES}:
             return []
@@ -122,7 +122,7 @@ class RemovalWaits(Struct, frozen=True):
         return []
 
     def _reach(self, goal: Goal) -> WaitResult:
-        result = await_deployment(open_mesh(self.folder), goal, self.minutes, self.on_waiting)
+        result = await_deployment(open_mesh(self.folder, "HEAD"), goal, self.minutes, self.on_waiting)
         if result.outcome is Outcome.AWAITS_APPROVAL:
             raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, _APPROVE)
         if result.outcome is not Outcome.HEALTHY:

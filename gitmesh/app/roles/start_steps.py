@@ -19,6 +19,7 @@ from gitmesh.app.nodes.preflight import (
 )
 from gitmesh.app.remote.access import HERE, Route
 from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.roles.domain_change import ChangeDomainStep
 from gitmesh.assets import asset
 from gitmesh.core.model.behind_proxy import DEFAULT_PORT, HTTP
 from gitmesh.core.model.declaration import AccountSpec
@@ -77,7 +78,8 @@ def start_steps(
         yield from _restore_steps(first)
     else:
         yield from hook_steps(first.host, first.repo, "Update the git hooks to this version of gitmesh.")
-    yield from _change_domain_steps(first, pushed)
+    if first.previous_domain() is not None:
+        yield ChangeDomainStep(place=first.folder, first=first, is_pushed=pushed)
     if key_backup is not None:
         keys, second = (shlex.quote(str(each)) for each in (first.keys, key_backup / f"{first.name}-keys"))
         yield ShellStep(
@@ -362,18 +364,6 @@ def _restore_steps(first: FirstMachine) -> Iterator[ShellStep]:
         "|| true",
         purpose="Push the commits from this clone that are newer than the backup.",
     )
-
-
-def _change_domain_steps(first: FirstMachine, pushed: bool) -> Iterator[ShellStep]:
-    """Yield a step that changes the domain if it differs, and commits that if main was `pushed`."""
-    if first.previous_domain() is None:
-        return
-    lines = [f"sed -i.old 's/^domain:.*/domain: {first.domain}/' mesh.yaml && rm mesh.yaml.old"]
-    if edge := first.outdated_email_file():
-        lines.append(shlex.join(["gitmesh", "set", f"caddy@{first.node}", f"acme={first.email}"]))
-    if pushed:
-        lines.append(f"git commit -qm 'Change the domain to {first.domain}' mesh.yaml {edge}\ngit push -q")
-    yield ShellStep(first.folder, "\n".join(lines), purpose="Change the domain.")
 
 
 def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:

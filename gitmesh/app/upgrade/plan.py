@@ -8,11 +8,13 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import __version__
-from gitmesh.app.ci_files.generate import pinned_version_changes
+from gitmesh.app.ci_files.generate import pinned_version_changes, pins_version
 from gitmesh.app.edits.save_edits import edit_errors
-from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.forge_setup.mesh_files import changes_to_commit
+from gitmesh.app.errors import RefusedError, UsageError
 from gitmesh.app.log import warn
+from gitmesh.app.publish.base import Base, update_main
+from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.publish.publisher import MeshChange, require_separable
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
@@ -62,13 +64,16 @@ def plan_upgrade(
     """Inspect the nodes in `names`, or else the whole mesh. Raises `CommandError`."""
     clone = OperatorClone(open_mesh(repo).folder)
     will_commit = not names and not dry_run
-    checkout = fetch_main(clone, update_clone=will_commit)
+    base = update_for_upgrade(clone) if will_commit else None
+    if base is None:
+        clone.fetch()
+    checkout = open_main(clone, base.commit if base else "origin/main")
     files = []
     if not names:
         changes = release_changes(checkout)
-        if will_commit:  # refuse uncommitted edits before any node changes
-            changes_to_commit(clone.folder, changes)
-        files = sorted(changes)
+        if base:  # refuse uncommitted edits before any node changes
+            require_separable(base, MeshChange(COMMIT_TITLE, changes))
+        files = sorted({*changes, *(base.unfinished.paths if base else ())})
     for name in names:
         if not require_node(checkout.mesh, name).is_member:
             raise UsageError(f"`{name}` is revoked or has not enrolled", "gitmesh status")
@@ -88,15 +93,19 @@ def plan_upgrade(
     return UpgradePlan(checkout, nodes, not names, files)
 
 
-def fetch_main(clone: OperatorClone, *, update_clone: bool) -> Checkout:
-    """Return origin's current main. Raise `RefusedError` if this gitmesh would downgrade the mesh."""
-    if not update_clone:
-        clone.git("fetch", "--quiet", "origin", failed="cannot fetch from origin", fix="git fetch")
-    elif clone.branch() == "main":
-        clone.fast_forward(COMMIT_TITLE)
-    else:
-        raise CommandError("this clone is not on main", "git switch main")
-    checkout = open_mesh(clone.folder, "origin/main").require_settings()
+def update_for_upgrade(clone: OperatorClone) -> Base:
+    """Update main, keeping the unpushed commit of an earlier upgrade."""
+
+    def selects_version(change: CommittedChange) -> bool:
+        others = [path for path in change.paths if not pins_version(path)]
+        return bool(change.paths) and all(change.edits_only(path, ["gitmesh"]) for path in others)
+
+    return update_main(clone, selects_version)
+
+
+def open_main(clone: OperatorClone, revision: str) -> Checkout:
+    """Open main at `revision`. Raise `RefusedError` if this gitmesh would downgrade the mesh."""
+    checkout = open_mesh(clone.folder, revision).require_settings()
     if not can_read(__version__, checkout.mesh.gitmesh or FIRST_RELEASE):
         raise RefusedError(
             f"the mesh uses gitmesh {checkout.mesh.gitmesh}, which is newer than the local {__version__}",
@@ -114,7 +123,7 @@ def release_changes(main: Checkout) -> dict[str, bytes | None]:
     _, refusals = main.preview(changes).resolve()
     if refusals:
         raise RefusedError(f"main does not resolve with gitmesh {__version__}", "gitmesh check")
-    return changes | pinned_version_changes(main.folder, "origin/main")
+    return changes | pinned_version_changes(main.folder, main.commit or "HEAD")
 
 
 def _upgrade_order(checkout: Checkout) -> list[str]:

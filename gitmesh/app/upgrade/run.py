@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.forge_setup.mesh_files import changes_to_commit, commit_changes, push_or_drop
+from gitmesh.app.publish.publisher import MeshChange, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.waker import START_DEPLOY
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, Readiness, fetch_health, install_and_verify
-from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, fetch_main, release_changes
+from gitmesh.app.upgrade.plan import COMMIT_TITLE, UpgradePlan, open_main, release_changes, update_for_upgrade
 from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.waiting.sync import sync_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -88,17 +88,17 @@ def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> Pu
     """Push the commit that selects this version. If main is protected, return its pull request."""
     # Installing takes minutes, in which other operators may have changed main or added a node.
     clone = OperatorClone(plan.checkout.folder)
-    main = fetch_main(clone, update_clone=True)
+    base = update_for_upgrade(clone)
+    main = open_main(clone, base.commit)
     members = {name for name, node in main.mesh.nodes.items() if node.is_member}
     added = members - {each.name for each in plan.nodes}
     outdated = {name for name, health in fetch_health(main).items() if health.version != __version__}
     if unready := sorted(added | (members & outdated)):
         raise CommandError(f"{join_with_and(unready)} changed during the upgrade", "gitmesh upgrade")
 
-    if changes := changes_to_commit(clone.folder, release_changes(main)):
+    if changes := release_changes(main):
         on_progress(f"committing {join_with_and(sorted(changes))}")
-        commit_changes(clone, changes, COMMIT_TITLE)
-    return push_or_drop(clone, COMMIT_TITLE)
+    return publish(base, MeshChange(COMMIT_TITLE, changes))
 
 
 def _deploy(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], None]) -> Outcome:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from gitmesh.core.model import size_limits
-from gitmesh.repo.git.run import environment, git_command_for
+from gitmesh.repo.git.run import environment, git_command_for, query_git
 
 
 def clone_origin_url(folder: Path) -> str | None:
@@ -66,6 +66,12 @@ def committed_text(folder: Path, commit: str, path: str) -> str:
     return git_output(folder, "cat-file", "blob", f"{commit}:{path}") or ""
 
 
+def committed_bytes(folder: Path, commit: str, path: str) -> bytes | None:
+    """Return the exact content of `path` in `commit`, or None if it is missing."""
+    shown = query_git(folder, "cat-file", "blob", f"{commit}:{path}")
+    return None if shown.returncode else shown.stdout
+
+
 def last_seen_commit(folder: Path, branch: str) -> str | None:
     """Return the last fetched commit of origin's branch, or the previous one after a forced update."""
     ref = f"refs/remotes/origin/{branch}"
@@ -117,3 +123,14 @@ def git_output(folder: Path, *arguments: str) -> str | None:
     command = [*git_command_for(folder), *arguments]
     done = subprocess.run(command, env=environment(None), capture_output=True, text=True, check=False)
     return (done.stdout.strip() or None) if done.returncode == 0 else None
+
+
+def is_in_sync_with_origin(folder: Path, *unchanged: str) -> bool:
+    """Return whether the clone is on main at origin's last fetched commit, with these paths unchanged.
+
+    If so, committing and pushing the paths publishes none of the operator's other work.
+    """
+    command = ["git", "-C", str(folder), "status", "--porcelain=v2", "--branch", "--", *(unchanged or ["."])]
+    lines = subprocess.run(command, capture_output=True, errors="replace", check=False).stdout.splitlines()
+    is_clean = not unchanged or all(each.startswith("#") for each in lines)
+    return is_clean and {"# branch.head main", "# branch.ab +0 -0"} <= set(lines)

@@ -1,12 +1,10 @@
-"""Fetch and commit in an operator's clone, using the operator's own git configuration."""
+"""Fetch and update an operator's clone, using the operator's own git configuration."""
 
 from __future__ import annotations
 
-import getpass
 import os
 import subprocess
-from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Collection
 from pathlib import Path
 
 from msgspec import Struct
@@ -14,7 +12,6 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.local_git import clone_origin_url
-from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.repo.git.run import without_credentials
 from gitmesh.repo.git.tree import unadded_files
 
@@ -32,29 +29,44 @@ class OperatorClone(Struct, frozen=True):
             raise CommandError("this clone is not on a branch; nothing was written", "git switch main")
         return name
 
-    def fast_forward(self, *own_subjects: str) -> bool:
-        """Fetch, fast-forward main and return whether it was behind.
+    def head(self) -> str:
+        return self.git("rev-parse", "HEAD")
 
-        Raise if the subject of an unpushed commit starts with none of `own_subjects`.
-        """
+    def subject(self, commit: str) -> str:
+        return self.git("log", "-1", "--no-show-signature", "--format=%s", commit, "--")
+
+    def is_ancestor(self, commit: str, descendant: str) -> bool:
+        """Return whether `descendant` includes `commit`, or False if either is missing."""
+        return self.run_git("merge-base", "--is-ancestor", commit, descendant).returncode == 0
+
+    def fetch(self) -> None:
         self.git("fetch", "--quiet", "--prune", "origin", failed="cannot fetch from origin", fix="git fetch")
-        ahead = self.unpushed()
-        if others := [each for each in ahead if not each.startswith(own_subjects)]:
-            listed = "".join(f"\n  {each}" for each in others)
-            fix = MOVE_TO_BRANCH if reviewed_forge(self.folder) else "git push"
-            raise CommandError(f"main has unrelated commits that are not pushed yet:{listed}", fix)
-        if not self.git("rev-list", "-1", "HEAD..origin/main"):
-            return False
+
+    def fast_forward(self, commit: str) -> None:
+        """Advance the current branch to `commit`, keeping uncommitted changes."""
+        if self.is_ancestor(commit, "HEAD"):
+            return
+        if self.is_ancestor("HEAD", commit):
+            # A command that was interrupted after its push left these files, which git would not overwrite.
+            incoming = self.changed_paths("HEAD", commit) & self.uncommitted()
+            self.discard([path for path in incoming if self._is_on_disk(commit, path)])
         behind = "this clone is behind origin and cannot be fast-forwarded"
-        self.git("merge", "--quiet", "--ff-only", "origin/main", failed=behind, fix=REBASE)
-        return True
+        self.git("merge", "--quiet", "--ff-only", "--no-autostash", commit, failed=behind, fix=REBASE)
+
+    def replace_head(self, old: str, new: str) -> None:
+        """Move the current branch from the commit `old` to `new`, keeping uncommitted changes."""
+        if old == new:
+            return
+        if self.head() != old:
+            raise CommandError("this clone got a new commit while gitmesh was updating it", REBASE)
+        # Unlike a reset, this keeps staged changes.
+        switch = ("checkout", "--quiet", "-B", self.branch(), new)
+        self.git(*switch, failed="this clone cannot be updated", fix=REBASE)
 
     def unpushed(self) -> list[str]:
-        """Return the subjects of the commits that origin's main lacks."""
-        listed = ("log", "--format=%s", "origin/main..HEAD", "--")
-        return self.git(
-            *listed, failed="origin has no main branch", fix="git push -u origin main"
-        ).splitlines()
+        """Return the commits that origin's main lacks, newest first."""
+        listed = ("rev-list", "origin/main..HEAD", "--")
+        return self.git(*listed, failed="origin has no main branch", fix="git push -u origin main").split()
 
     def changed_paths(self, *compared: str) -> set[str]:
         """Return the paths that `git diff` lists for these arguments."""
@@ -65,41 +77,17 @@ class OperatorClone(Struct, frozen=True):
         """Return the staged, unstaged and untracked paths."""
         return {*self.changed_paths("--staged"), *self.changed_paths(), *unadded_files(self.folder)}
 
-    def commit(self, title: str, paths: Collection[str]) -> None:
-        """Commit only these paths, whatever else is staged."""
-        self._stage(paths)
-        user = getpass.getuser()
-        # Git guesses an author only if the host name has a domain.
-        usual = {"user.name": user, "user.email": f"{user}@localhost"}
-        unset = [f"{key}={value}" for key, value in usual.items() if self.run_git("config", key).returncode]
-        known = not any(self.run_git("var", f"GIT_{who}_IDENT").returncode for who in ("AUTHOR", "COMMITTER"))
-        settings = [] if known else [part for each in unset for part in ("-c", each)]
-        message = f"--message={title}"
-        failed = "the files were written, but `git commit` failed"
-        self.git(*settings, "commit", "--quiet", "--only", message, "--", *paths, failed=failed)
-
-    @contextmanager
-    def tentative_commit(self, title: str, paths: Collection[str]) -> Iterator[None]:
-        """Commit `paths`, if any. If the block fails before a push, remove the commit but keep the files."""
-        parent = self.git("rev-parse", "HEAD")
-        try:
-            if paths:
-                self.commit(title, paths)
-            yield
-        except BaseException:
-            if self.git("rev-list", "-1", "HEAD", "--not", parent, "--remotes=origin"):
-                self.git("reset", "--quiet", "--soft", parent)
-                self.git("reset", "--quiet", "--", *paths)
-            raise
-
     def discard(self, paths: Collection[str]) -> None:
         """Return these paths to their state in HEAD, which deletes new files."""
-        self._stage(paths)
-        self.git("restore", "--source=HEAD", "--staged", "--worktree", "--", *paths)
-
-    def _stage(self, paths: Collection[str]) -> None:
         if existing := [each for each in paths if (self.folder / each).exists()]:
             self.git("add", "--", *existing)
+        if paths:
+            self.git("restore", "--source=HEAD", "--staged", "--worktree", "--", *paths)
+
+    def _is_on_disk(self, commit: str, path: str) -> bool:
+        """Return whether the working tree has `commit`'s version of `path`."""
+        committed = self.run_git("rev-parse", "--verify", "--quiet", f"{commit}:{path}").stdout
+        return committed == self.run_git("hash-object", "--", path).stdout
 
     def git(self, *arguments: str, failed: str = "git failed", fix: str | None = None) -> str:
         done = self.run_git(*arguments)

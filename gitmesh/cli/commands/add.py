@@ -158,8 +158,8 @@ class _TerminalListener(Struct, frozen=True):
             )
         return self.yes or click.confirm("Commit and push this?", default=True)
 
-    def pushed(self, id_: str) -> None:
-        self._print(f"committed and pushed: Add {id_}")
+    def pushed(self, title: str) -> None:
+        self._print(f"committed and pushed: {title}")
 
     def waiting(self, reason: str) -> None:
         self._print(f"waiting: {reason}")

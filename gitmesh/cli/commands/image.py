@@ -11,7 +11,7 @@ import click
 from msgspec.structs import replace
 
 from gitmesh.app.edits.image_edits import unset_images
-from gitmesh.app.edits.save_edits import next_step, write_changes
+from gitmesh.app.edits.save_edits import name_change, next_step, write_changes
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.images.promotion import select_for_promotion
 from gitmesh.app.images.updates import (
@@ -26,6 +26,7 @@ from gitmesh.app.images.updates import (
     select_images,
     updated_definitions,
 )
+from gitmesh.app.publish.titles import describe_new_images
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
@@ -144,7 +145,9 @@ def set_tag(
         elif source is not None:
             lines, lookup = select_for_promotion(before, module, source, containers)
         else:
-            save_and_print(unset_images(before, module, containers), form)
+            edit = unset_images(before, module, containers)
+            _name_release(before, before.with_files(edit.changes))
+            save_and_print(edit, form)
             return
     _report_lookups(before, lines, lookup, form, modules=[module], writes=True, shows_reach=True)
 
@@ -189,6 +192,7 @@ def _report_lookups(
         if reaches_nothing and is_proposing():  # the edit would stay behind, uncommitted
             changes, after = {}, before
         write_changes(before, changes)
+        _name_release(before, after)
     if form == "json":
         document = edit_result_json([(path, "changed") for path in changes], after.resolve()[1], after.files)
         if reach.overriding:
@@ -207,6 +211,11 @@ def _report_lookups(
     _print_reach(reach)
     if found.errors or reaches_nothing:
         sys.exit(1)
+
+
+def _name_release(before: Checkout, after: Checkout) -> None:
+    if released := describe_new_images(before.mesh, after.mesh):
+        name_change(f"Release {released}")
 
 
 def _print_reach(reach: ImageReach) -> None:

@@ -30,12 +30,12 @@ from gitmesh.app.nodes.lifecycle import (
     withdraw_pending_vault,
 )
 from gitmesh.app.nodes.remote_enrol import enrol_on
-from gitmesh.app.publish.add_commit import is_in_sync_with_origin
-from gitmesh.app.publish.publish import publish_edit
+from gitmesh.app.publish.base import prepare_clone
+from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish
 from gitmesh.app.remote.access import Target, names_service
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.local_git import stage_with_rotations
+from gitmesh.app.workspace.local_git import is_in_sync_with_origin, stage_with_rotations
 from gitmesh.app.workspace.mesh_forge import reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli import completers
@@ -191,9 +191,9 @@ def _offer_push(checkout: Checkout, file: NodeFile, *, yes: bool) -> None:
         click.echo(next_step(checkout, [(file.path, "added")]))
         return
     # The machine is already enrolled, so a refusal elsewhere in the mesh must not hold back its keys.
-    proposal = publish_edit(
-        clone, f"Add the node {file.name}", [file.path], check=False, pull_request=has_forge
-    )
+    files = files_on_disk(clone.folder, [file.path])
+    change = MeshChange(f"Add the node {file.name}", files, must_resolve=False, pull_request=has_forge)
+    proposal = publish(prepare_clone(clone), change)
     result = proposal.describe() if proposal else f"next: gitmesh add MODULE --node {file.name}"
     click.echo("\n".join(map(safe, result.splitlines())))
 

@@ -73,7 +73,7 @@ def remove_node(
     Exits with 75 if it needs a merge, an approval or a DNS change. Services keep running. Run the
     command again to continue, also after an interruption.
     """
-    from gitmesh.app.publish.publish import CommitRefusedError
+    from gitmesh.app.publish.commit_check import CommitRefusedError
     from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
     from gitmesh.app.remove_node.run import NodeRemoval
     from gitmesh.app.remove_node.waits import RemovalWaits

@@ -66,6 +66,7 @@ def preview(
 
 
 def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> None:
+    from gitmesh.app.edits.save_edits import name_change
     from gitmesh.app.services.previews import describe_preview, open_preview
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
@@ -78,6 +79,8 @@ def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> 
     if refusals:
         exit_refused(refusals, after.files, form, "nothing is written")
     described = describe_preview(resolution, edit.about[0])
+    action = "Update" if edit.about[0] in checkout.mesh.assignments else "Open"
+    name_change(f"{action} the preview {module_of(edit.about[0])} with {tag.partition('@')[0]}")
     save_and_print(edit, form, {"preview": described})
     if form == "text" and described["url"]:
         click.echo(described["url"])
@@ -86,7 +89,8 @@ def _open(repo: Path | None, service: str, number: int, tag: str, form: str) -> 
 def _close(repo: Path | None, service: str | None, number: int | None, form: str) -> None:
     """Close one or all previews of `service`, or else the expired ones."""
     from gitmesh.app.edits.close_previews import close_previews, previews_of
-    from gitmesh.app.edits.save_edits import MeshEdit
+    from gitmesh.app.edits.save_edits import MeshEdit, name_change
+    from gitmesh.app.publish.titles import abbreviate
     from gitmesh.app.services.previews import check_already_closed, expired_previews, find_previews
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
@@ -103,4 +107,6 @@ def _close(repo: Path | None, service: str | None, number: int | None, form: str
     if form == "text" and not found:
         click.echo("no such preview is open" if service else "no preview has expired")
     edit = MeshEdit(checkout, {}) if service and not found else close_previews(checkout, found)
+    names = abbreviate([each.module for each in found])
+    name_change(f"Close the preview{'s' * (len(found) > 1)} {names}" if found else "Clean up closed previews")
     save_and_print(edit, form, {"closed": [each.id for each in found]})

@@ -42,6 +42,8 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
     """
     from gitmesh.app.checks.plan import UnresolvedCommitError
     from gitmesh.app.edits.rollback import plan_rollback
+    from gitmesh.app.edits.save_edits import name_change
+    from gitmesh.app.publish.titles import describe_new_images
     from gitmesh.app.status.mesh_status import serving_previous
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
@@ -61,6 +63,10 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
             unanswered = UsageError("nothing was written; to accept the warnings, pass --yes")
             if not confirm(f"Roll back {planned.service}?", unanswered):
                 raise CommandError("nothing was written")
+        images = describe_new_images(checkout.mesh, checkout.with_files(planned.edit.changes).mesh)
+        name_change(
+            f"Roll back to {images}" if images else f"Roll back {planned.service} to {planned.commit[:7]}"
+        )
         summary = {"to": planned.commit, "others": planned.others, "warnings": planned.cautions}
         save_and_print(planned.edit, form, {"rollback": summary})
 

@@ -7,7 +7,8 @@ from pathlib import Path
 import click
 from msgspec import to_builtins
 
-from gitmesh.app.publish.publish import CommitRefusedError, publish_all_changes
+from gitmesh.app.publish.commit_check import CommitRefusedError
+from gitmesh.app.publish.edit_scope import publish_all_changes
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.operator_clone import OperatorClone

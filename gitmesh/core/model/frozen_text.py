@@ -176,8 +176,6 @@ VHOST_DESCRIPTION = "made by gitmesh"
 
 # --- commit messages -----------------------------------------------------------------------------------
 
-ADD_COMMIT_PREFIX = "Add "
-"""Precedes the assignment in the commit of `gitmesh add`, so that a second run can push that commit."""
 FIRST_DEPLOYED = "First deployed: "
 
 

@@ -75,12 +75,13 @@ def command(world: World) -> run.NodeRemoval:
     )
 
 
-def write_roles(world: World) -> None:
+def write_roles(world: World, folder: Path | None = None) -> None:
+    folder = folder or world.mesh
     keys = ensure_vault_keys(world.root(NEW))
     vault = VaultRole(keys.sign, keys.seal, keys.age, 1, NEW)
-    write_mesh(open_mesh(world.mesh), removal(world).with_seats_moved())
+    write_mesh(open_mesh(folder), removal(world).with_seats_moved())
     edit = RootEdit(lambda root: with_role_keys(root, vault, None))
-    change_root(open_mesh(world.mesh), edit, command(world).signing)
+    change_root(open_mesh(folder), edit, command(world).signing)
 
 
 def test_successor_takes_the_controller_only_under_a_new_trust_root(world: World) -> None:
@@ -165,7 +166,7 @@ def test_vault_is_restored_once_if_its_move_was_deployed_first(
     monkeypatch.setattr(ShellStep, "run", run_on_new_node)
     monkeypatch.setattr(role_move, "recover_vault_step", lambda route, _: ShellStep(route, "echo RESTORE"))
     for _ in range(2):
-        command(world)._start_roles(removal(world))
+        command(world)._start_roles()
         world.pull(NEW, world.pass_time(60))
     assert len(restored) == 1 and read_vault_status(root)[1].backup.seq
 
@@ -180,7 +181,7 @@ def test_node_retires_after_its_vault_has_moved(world: World) -> None:
     write_roles(world)
     assert deploys(world)
     assert removal(world).checkout.record.of(f"gitmesh-vault@{NEW}").moving
-    command(world)._write_retirement()
+    command(world)._write_retirement(world.mesh)
     assert deploys(world) and removal(world).node.retired
 
 
@@ -190,7 +191,7 @@ def test_old_node_keeps_its_forge_keys_until_a_deployment(
     monkeypatch.setattr(run, "update_node_keys", update := Mock())
     stuck = Mock(deployed=Mock(side_effect=CommandError("stuck")))
     with pytest.raises(CommandError, match="stuck"):
-        replace(command(world), waits=stuck)._shut_down(removal(world))
+        replace(command(world), waits=stuck)._shut_down()
     update.assert_not_called()
 
 
@@ -284,8 +285,10 @@ def test_roles_commit_never_uninstalls(world: World, monkeypatch: pytest.MonkeyP
     # The route depends on a DNS lookup, so it can change between two checks.
     monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", PropertyMock(side_effect=[False, True]))
     monkeypatch.setattr(old_machine.OldMachine, "uninstall", uninstall := Mock())
-    monkeypatch.setattr(role_move.RoleMove, "write", lambda _: write_roles(world))
-    command(world)._publish_roles(removal(world))
+    monkeypatch.setattr(
+        role_move.RoleMove, "write", lambda move: write_roles(world, move.removal.checkout.folder)
+    )
+    command(world)._move_roles()
     assert removal(world).node.retired
     uninstall.assert_not_called()
 
@@ -295,7 +298,7 @@ def test_manual_uninstall_also_deletes_replaced_keys(world: World, monkeypatch: 
     assert deploys(world)
     monkeypatch.setattr(old_machine.OldMachine, "uninstall", Mock(side_effect=CommandError("offline")))
     with pytest.raises(CommandError) as caught:
-        command(world)._shut_down(removal(world))
+        command(world)._shut_down()
     assert f"sudo gitmesh leave && sudo rm -rf /{KEYS}" in str(caught.value.command)
 
 
@@ -317,7 +320,7 @@ def test_removal_first_records_the_end_of_cancelled_transfers(
     checkout.fetched().record.transfers = {"t1": Mock()}
     checkout.fetched().record.transfers["t1"].spec.data_nodes = {source, NEW}
     result.last.status.controller = f"gitmesh-controller@{OLD}"
-    monkeypatch.setattr(waits, "open_mesh", lambda _: checkout)
+    monkeypatch.setattr(waits, "open_mesh", lambda *_: checkout)
     monkeypatch.setattr(waits, "await_deployment", lambda *_: result)
     monkeypatch.setattr(waits, "route_in", lambda _, node: node)
     monkeypatch.setattr(waits, "ShellStep", step := Mock())
@@ -325,3 +328,18 @@ def test_removal_first_records_the_end_of_cancelled_transfers(
     with pytest.raises(KeyboardInterrupt):
         replace(command(world), to=NEW, waits=waits.RemovalWaits(world.mesh, 1, print)).run()
     assert [each.args[0] for each in step.call_args_list] == ([OLD] if source == OLD else [])
+
+
+def test_edits_made_during_a_wait_are_neither_pushed_nor_deleted(world, monkeypatch) -> None:
+    def edit(*_):
+        world.edit("mesh.yaml", ["timezone"], "UTC")
+        world.write("modules/draft/module.yaml", "module: [half written\n")
+        world.write("assignments/sparta/draft.yaml", "{}\n")
+
+    monkeypatch.setattr(run, "OldMachine", Mock(return_value=Mock(needs_tunnel=False)))
+    monkeypatch.setattr(run, "preview_removal", Mock())
+    before = git(world.bare, "rev-parse", "main")
+    replace(command(world), old="athens", waits=Mock(running=edit, settled=lambda: Mock(caveats=[]))).run()
+    edited = OperatorClone(world.mesh).uncommitted()
+    assert edited == {"mesh.yaml", "modules/draft/module.yaml", "assignments/sparta/draft.yaml"}
+    assert git(world.bare, "diff", "--name-only", before, "main") == "nodes/athens.yaml"

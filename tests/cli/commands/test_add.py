@@ -242,7 +242,7 @@ def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: 
     write_script(hook, "echo not today; exit 1")
     assert "remote: not today" in add(mesh, *ADD_NOTES, code=1).stderr
     write_script(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
-    result = add_json(mesh, "notes")
+    result = add_json(mesh, *ADD_NOTES)
     assert result["result"] == "awaits-merge"
     assert result["connections"] and add_json(mesh, "notes") == result
     branch = result["pull_request"]["branch"]

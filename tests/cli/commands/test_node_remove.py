@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
-from gitmesh.app.remove_node.commits import OperatorNeededError, publish_stage, update_clone, write_mesh
+from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalCommit, StageCommits, write_mesh
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import with_role_keys
 from gitmesh.app.secrets.vault import recover_store
@@ -75,7 +75,9 @@ def removal(world: World) -> Removal:
 
 
 def deploy(world: World, after: Checkout) -> None:
-    publish_stage(OperatorClone(world.mesh), "A stage", lambda: write_mesh(open_mesh(world.mesh), after))
+    StageCommits(OperatorClone(world.mesh), OLD).publish(
+        RemovalCommit.SERVICES, lambda main: write_mesh(main, after)
+    )
     assert not world.deploy(world.pass_time(1)).refusals
 
 
@@ -161,17 +163,20 @@ def test_stage_is_proposed_once_even_after_a_kill(world: World) -> None:
     hook.write_text("#!/bin/sh\n! grep -q refs/heads/main || { echo protected branch; exit 1; }\n")
     hook.chmod(0o755)
 
-    def write() -> None:
-        write_mesh(open_mesh(world.mesh), removal(world).with_services_moved())
-        world.edit(f"nodes/{NEW}.yaml", ["labels"], [f"run-{time.time_ns()}"])
+    def write(main: Checkout) -> None:
+        write_mesh(main, Removal.of(main, OLD, NEW).with_services_moved())
 
-    write()
-    git(world.mesh, "config", "gitmesh.removal", "A stage")
-    for _ in range(2):
-        update_clone(clone)
+    write(open_mesh(world.mesh))  # as 0.4.0 did before it was killed
+    git(world.mesh, "config", "gitmesh.removal", f"Move the services of {OLD}")
+    for each in (write, pytest.fail):
         with pytest.raises(OperatorNeededError):
-            publish_stage(clone, "A stage", write)
-    assert len(world.refs("refs/heads/a-stage-*")) == 1 and not clone.uncommitted()
+            StageCommits(clone, OLD).publish(RemovalCommit.SERVICES, each)
+    (branch,) = world.refs("refs/heads/move-the-services-*")
+    assert not clone.uncommitted()
+
+    git(world.bare, "branch", "-m", branch.removeprefix("refs/heads/"), "another-subject-0123abc")
+    with pytest.raises(OperatorNeededError):
+        StageCommits(clone, OLD).publish(RemovalCommit.SERVICES, pytest.fail)
 
 
 def test_new_vault_gives_a_handed_secret_to_further_services(world: World) -> None:

@@ -20,7 +20,6 @@ from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import HostDownError, LoginRejectedError, UnreachableError
 from gitmesh.app.roles.old_nodes import is_gone
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import Point
 from gitmesh.host.backup.job import BackupJob
@@ -218,7 +217,7 @@ def test_data_that_a_restore_replaced_is_not_recovered(world: World, monkeypatch
         entry = {"point": good.id, "request": number, "only": list(only)}
         world.edit("assignments/athens/gitea.yaml", ["restore"], entry)
         monkeypatch.setenv("GIT_COMMITTER_DATE", f"@{number * 10**9} +0000")
-        OperatorClone(world.mesh).commit("Restore", ["."])
+        git(world.mesh, "commit", "-qam", "Restore")
 
     good, rejected, later = (Point(generation=1, time=at, id=f"a{at:07}"[:8]) for at in (1, 2, 10**9 + 1))
     git(world.mesh, "fetch", "-q")

@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
+from unittest.mock import Mock
 from zipfile import ZipFile
 
 import pytest
@@ -23,6 +24,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes import preflight
 from gitmesh.app.nodes.own_wheel import WHEEL, build_wheel
 from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.roles.domain_change import ChangeDomainStep
 from gitmesh.trust.root import open_root
 from tests.cli.mesh_setup import gitmesh
 from tests.images.local_registry import confine_skopeo
@@ -251,7 +253,9 @@ def test_rerun_corrects_domain(laptop: Laptop) -> None:
     )
     output = laptop.start("--dry-run", domain="right.org", **ours).output
     assert "changes from example.org to right.org; its name stays `example`" in output
-    ShellStep(Path("example"), output.partition("Change the domain.\nexample$ ")[2].partition("\n")[0]).run()
+    assert "Change the domain." in output
+    first = Mock(domain="right.org", outdated_email_file=lambda: "")
+    ChangeDomainStep(place=Path("example"), first=first, is_pushed=False).run()
     assert "\ndomain: right.org\n" in Path("example/mesh.yaml").read_text()
 
 

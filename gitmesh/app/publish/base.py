@@ -1,0 +1,114 @@
+"""Update the operator's clone before a command drafts its change."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
+from gitmesh.app.publish.scratch import CompetingEditError, Scratch, temporary_worktree
+from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.app.workspace.origin import moved_origin_error
+from gitmesh.trust.documents import MOVED_REF
+
+
+class Base(Struct, frozen=True):
+    """The `branch` and `commit` from which a command drafts its change.
+
+    `start` differs from `commit` if an earlier run of the command left unpushed commits, which follow it.
+    """
+
+    clone: OperatorClone
+    branch: str
+    commit: str
+    start: str
+
+    @classmethod
+    def at_head(cls, clone: OperatorClone) -> Base:
+        """Return the clone as it is. Publishing from there includes its unpushed commits."""
+        head = clone.head()
+        return cls(clone, clone.git("branch", "--show-current"), head, head)
+
+    @property
+    def unfinished(self) -> CommittedChange:
+        """The change that an earlier run committed but did not push. It is usually empty."""
+        return CommittedChange(self.clone, self.start, self.commit)
+
+
+def prepare_clone(
+    clone: OperatorClone,
+    is_own: Recogniser | None = None,
+    *,
+    pull_request: bool = False,
+    with_commits: bool = False,
+) -> Base:
+    """Update the current branch, or raise CommandError if a change to it could not be published.
+
+    Unpushed commits are an obstacle, unless `is_own` recognises them, or `with_commits` or a `pull_request`
+    for their branch is requested.
+    """
+    branch = clone.branch()
+    if clone.run_git("fetch", "--quiet", "origin", MOVED_REF).returncode == 0:
+        raise moved_origin_error(clone.folder, "FETCH_HEAD")
+    if branch == "main" and not with_commits:
+        return update_main(clone, is_own)
+
+    clone.fetch()
+    if branch == "main":
+        clone.fast_forward("origin/main")
+    elif _is_squashed(clone):
+        raise CommandError(f"the branch {branch} is already merged; nothing was written", "git switch main")
+    elif not pull_request:
+        if not reviewed_forge(clone.folder):
+            raise CommandError(f"only main is deployed, but this clone is on {branch}", "git switch main")
+        if not with_commits and clone.git("rev-list", "-1", "HEAD", "--not", "--remotes=origin"):
+            raise CommandError(
+                f"the branch {branch} has commits that are not pushed", "git push -u origin HEAD"
+            )
+    return Base.at_head(clone)
+
+
+def update_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
+    """Bring main up to date. Raise CommandError for unpushed commits that `is_own` does not recognise."""
+    if clone.branch() != "main":
+        raise CommandError("this clone is not on main", "git switch main")
+    clone.fetch()
+    unpushed = clone.unpushed()
+    head, main = clone.head(), clone.git("rev-parse", "origin/main")
+    if not unpushed:
+        clone.fast_forward(main)
+        return Base(clone, "main", main, main)
+
+    others = [each for each in unpushed if not (is_own and is_own(CommittedChange(clone, f"{each}^", each)))]
+    if others:
+        raise unrelated_commits_error(clone, others)
+    if not clone.is_ancestor(main, head):
+        head = _rebase_unfinished(clone, head, main)
+    return Base(clone, "main", head, main)
+
+
+def unrelated_commits_error(clone: OperatorClone, commits: list[str]) -> CommandError:
+    listed = "".join(f"\n  {clone.subject(each)}" for each in commits)
+    fix = MOVE_TO_BRANCH if reviewed_forge(clone.folder) else "git push"
+    return CommandError(f"main has unrelated commits that are not pushed yet:{listed}", fix)
+
+
+def _rebase_unfinished(clone: OperatorClone, head: str, main: str) -> str:
+    """Move an earlier run's commits on top of origin's main, and return the new head."""
+    with temporary_worktree(clone, head) as worktree:
+        scratch = Scratch(clone, worktree, clone.git("merge-base", head, main))
+        try:
+            scratch.follow(main)
+        except CompetingEditError as error:
+            drop = "git reset --keep origin/main  # drops the commit of the earlier run"
+            raise CommandError(error.message, drop) from None
+        rebased = scratch.head
+    clone.replace_head(head, rebased)
+    return rebased
+
+
+def _is_squashed(clone: OperatorClone) -> bool:
+    """Return whether main has this branch's changes but not its commits, so that further edits conflict."""
+    edited = clone.changed_paths("origin/main...HEAD")
+    return bool(edited) and edited.isdisjoint(clone.changed_paths("origin/main..HEAD"))

@@ -1,0 +1,194 @@
+"""The only code that commits and pushes a change to an existing mesh.
+
+The commit is built in a temporary worktree, and the clone changes only once origin has the commit. After a
+failure or Ctrl-C, the operator's files, index and branches are therefore as they were.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.edits.save_edits import Changes
+from gitmesh.app.errors import CommandError
+from gitmesh.app.publish.base import Base, unrelated_commits_error
+from gitmesh.app.publish.commit_check import check_commit
+from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, name_proposal
+from gitmesh.app.publish.scratch import Scratch, temporary_worktree
+from gitmesh.app.workspace.checkout import open_settings
+from gitmesh.app.workspace.local_git import git_output
+from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+
+_PUSH_ATTEMPTS = 5
+_PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
+"""Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
+_PUSH_LINK = re.compile(r"^remote: +(https?://\S+/(?:pulls?|compare|merge_requests)/\S+)", re.MULTILINE)
+
+
+class MeshChange(Struct, frozen=True):
+    """The subject and the files of one commit. The working tree may already have the `files`."""
+
+    title: str
+    files: Changes
+    drafts: Changes = {}
+    """Uncommitted versions of `files` that the change supersedes."""
+    must_resolve: bool = True
+    pull_request: bool = False
+    """Whether to open a pull request even if main is not protected."""
+
+
+class PushFailedError(CommandError):
+    """Origin is unreachable, or rejected the push for a reason other than the protection of main."""
+
+
+class _ProtectedError(PushFailedError):
+    """The branch accepts only pull requests."""
+
+
+def publish(base: Base, change: MeshChange) -> PushedBranch | None:
+    """Commit and push a change. Return its pull request, or None if origin's main has the change.
+
+    Raises `CommitRefusedError`, `CompetingEditError`, `PushFailedError` and `CommandError`.
+    """
+    clone = base.clone
+    if not change.files and clone.is_ancestor(base.commit, "origin/main"):
+        return None
+    require_separable(base, change)
+    with temporary_worktree(clone, base.commit) as worktree:
+        scratch = Scratch(clone, worktree, base.start)
+        scratch.commit(change.title, change.files)
+        branch, link = _push_with_retries(base, scratch, change)
+        commit = scratch.head
+
+    discard_own_files(clone, change)
+    if branch == base.branch:
+        _advance_clone(base, commit)
+    elif clone.head() == base.commit:  # the pull request has taken any unpushed commits
+        clone.replace_head(base.commit, clone.git("merge-base", base.commit, "origin/main"))
+    return None if branch == "main" else ensure_pull_request(clone.folder, branch, change.title, link)
+
+
+def commit_without_push(base: Base, change: MeshChange) -> None:
+    """Check a change and commit it to the current branch. Raises like `publish`."""
+    require_separable(base, change)
+    with temporary_worktree(base.clone, base.commit) as worktree:
+        scratch = Scratch(base.clone, worktree, base.start)
+        scratch.commit(change.title, change.files)
+        commit = scratch.head
+    check_commit(CommittedChange(base.clone, base.start, commit), must_resolve=change.must_resolve)
+    discard_own_files(base.clone, change)
+    base.clone.fast_forward(commit)
+
+
+def require_separable(base: Base, change: MeshChange) -> None:
+    """Raise CommandError if the operator's work, which may be newer than `base`, is in the change's way."""
+    clone = base.clone
+    if clone.git("branch", "--show-current") != base.branch:
+        message = f"this clone has left the branch {base.branch}; nothing was pushed"
+        raise CommandError(message, f"git switch {base.branch}")
+    if commits := clone.git("rev-list", "HEAD", "--not", base.commit, "--remotes=origin").split():
+        raise unrelated_commits_error(clone, commits)
+    uncommitted = clone.uncommitted() & change.files.keys()
+    if edited := sorted(path for path in uncommitted if not _is_own_file(clone, path, change)):
+        message = f"there are uncommitted changes in {', '.join(edited)}; nothing was pushed"
+        raise CommandError(f"{message}\ndeploy or stash them, then run the command again", "git status")
+    added = [path for path, content in change.files.items() if content is not None]
+    if added and (ignored := clone.run_git("check-ignore", "--", *added).stdout.split()):
+        message = f"git ignores {', '.join(ignored)}, which this change needs; nothing was pushed"
+        raise CommandError(message, f"git check-ignore --verbose {ignored[0]}")
+
+
+def discard_own_files(clone: OperatorClone, change: MeshChange) -> None:
+    """Remove the change from the working tree, except from files that the operator has edited since."""
+    uncommitted = clone.uncommitted() & change.files.keys()
+    clone.discard([path for path in uncommitted if _is_own_file(clone, path, change)])
+
+
+def files_on_disk(folder: Path, paths: Iterable[str]) -> dict[str, bytes | None]:
+    """Return the working tree's versions of `paths`."""
+    return {
+        path: (folder / path).read_bytes() if (folder / path).is_file() else None for path in sorted(paths)
+    }
+
+
+def _is_own_file(clone: OperatorClone, path: str, change: MeshChange) -> bool:
+    """Return whether the file has the change's content or a draft of it. Git may convert line endings."""
+    own = [change.files[path], change.drafts.get(path, change.files[path])]
+    on_disk = files_on_disk(clone.folder, {path})[path]
+    return _with_unix_newlines(on_disk) in map(_with_unix_newlines, own)
+
+
+def _with_unix_newlines(content: bytes | None) -> bytes | None:
+    return content and content.replace(b"\r\n", b"\n")
+
+
+def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tuple[str, str | None]:
+    """Check and push the commit, again after each competing push. Return like `_push_or_propose`."""
+    clone, upstream = base.clone, f"refs/remotes/origin/{base.branch}"
+    open_settings(clone.folder).fetched()  # the check needs the current record
+    attempts_left = _PUSH_ATTEMPTS
+    while True:
+        attempts_left -= 1
+        if seen := git_output(clone.folder, "rev-parse", "--verify", upstream):
+            scratch.follow(seen)
+        check_commit(CommittedChange(clone, scratch.start, scratch.head), must_resolve=change.must_resolve)
+        try:
+            return _push_or_propose(base, scratch.head, change)
+        except PushFailedError:
+            clone.run_git("fetch", "--quiet", "origin")
+            was_overtaken = git_output(clone.folder, "rev-parse", "--verify", upstream) != seen
+            if not (was_overtaken and attempts_left):
+                raise
+
+
+def _push_or_propose(base: Base, commit: str, change: MeshChange) -> tuple[str, str | None]:
+    """Return the branch that received `commit`, and the page that origin suggests for its pull request."""
+    clone = base.clone
+    if base.branch != "main":
+        link = _push(clone, commit, base.branch)
+        clone.run_git("branch", "--quiet", f"--set-upstream-to=origin/{base.branch}")
+        return base.branch, link
+    if clone.is_ancestor(commit, "origin/main"):  # someone else made the same change
+        return "main", None
+    if not change.pull_request:
+        try:
+            return "main", _push(clone, commit, "main")
+        except _ProtectedError:
+            pass
+
+    branch = name_proposal(clone, commit, change.title)
+    # A branch of that name has the same change, and possibly later corrections.
+    existing = git_output(clone.folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}")
+    link = None if existing else _push(clone, commit, branch)
+    if not git_output(clone.folder, "branch", "--list", branch):
+        clone.git("branch", "--no-track", branch, existing or commit)
+    clone.run_git("branch", "--quiet", f"--set-upstream-to=origin/{branch}", branch)
+    return branch, link
+
+
+def _push(clone: OperatorClone, commit: str, branch: str) -> str | None:
+    """Push by commit ID, because the operator may add commits to a branch at any time."""
+    done = clone.run_git("push", "--quiet", "origin", f"{commit}:refs/heads/{branch}")
+    if done.returncode:
+        error = _ProtectedError if _PROTECTED.search(done.stderr) else PushFailedError
+        advice = "fix the problem, then run the command again"
+        raise error(f"the push to origin failed:\n{format_git_output(done)}\n{advice}")
+    return next(iter(_PUSH_LINK.findall(done.stderr)), None)
+
+
+def _advance_clone(base: Base, commit: str) -> None:
+    """Move the clone's branch to the pushed commit, which may include rebased commits of an earlier run."""
+    clone = base.clone
+    if clone.git("branch", "--show-current") != base.branch:
+        raise CommandError(f"the change is pushed, but this clone has left the branch {base.branch}")
+    try:
+        if clone.head() == base.commit and not clone.is_ancestor(base.commit, commit):
+            clone.replace_head(base.commit, commit)
+        else:
+            clone.fast_forward(commit)
+    except CommandError as error:
+        raise CommandError(f"the change is pushed, but {error.message}", error.command) from None

@@ -1,0 +1,135 @@
+"""Build commits in a temporary worktree, so that no failure has to be undone in the operator's own.
+
+Unlike git's plumbing, a worktree keeps the operator's commit hooks, signing and filters in effect.
+"""
+
+from __future__ import annotations
+
+import getpass
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh import fsops
+from gitmesh.app.edits.save_edits import Changes
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.repo.yaml.document import read
+
+_WITHOUT_HOOKS = ("-c", f"core.hooksPath={os.devnull}")
+_PLAIN_REBASE = (
+    *("-c", "rebase.updateRefs=false"),
+    *("-c", "rerere.enabled=false"),
+    # Moving a node's last service would otherwise count as renaming its folder of assignments.
+    *("-c", "merge.directoryRenames=false"),
+)
+
+
+class CompetingEditError(CommandError):
+    """Someone else pushed a commit that changes the same setting."""
+
+
+class Scratch(Struct):
+    """A detached `worktree` of `clone`. The commits after `start` are the command's own."""
+
+    clone: OperatorClone
+    worktree: OperatorClone
+    start: str
+
+    @property
+    def head(self) -> str:
+        return self.worktree.head()
+
+    def commit(self, title: str, files: Changes) -> None:
+        """Commit `files`, unless they change nothing."""
+        with fsops.RootDir(self.worktree.folder) as root:
+            for path, content in files.items():
+                if content is None:
+                    root.remove(path)
+                else:
+                    root.write(path, content, _mode_of(self.clone.folder / path))
+        # The clone's ignore rules are checked there, because they may have uncommitted changes.
+        self.worktree.git("add", "--all", "--force")
+        if not self.worktree.changed_paths("--staged"):
+            return
+        # A relative `core.hooksPath` may name a folder that git does not track.
+        hooks = self.clone.git("rev-parse", "--path-format=absolute", "--git-path", "hooks")
+        settings = ("-c", f"core.hooksPath={hooks}", *self._fallback_identity())
+        self.worktree.git(*settings, "commit", "--quiet", f"--message={title}", failed="`git commit` failed")
+
+    def follow(self, upstream: str) -> None:
+        """Put the command's commits on top of the commit `upstream`. Raises `CompetingEditError`."""
+        clone, head = self.clone, self.head
+        if clone.is_ancestor(upstream, head):
+            return
+        if clone.is_ancestor(head, upstream):  # a push can succeed although git reports a failure
+            self.worktree.git(*_WITHOUT_HOOKS, "checkout", "--quiet", "--detach", upstream)
+        elif clone.is_ancestor(self.start, upstream):
+            self._rebase(upstream)
+        else:
+            message = "origin has newer commits, and gitmesh does not rebase yours; nothing was pushed"
+            raise CommandError(message, "git pull --rebase --autostash")
+        self.start = upstream
+
+    def _rebase(self, upstream: str) -> None:
+        shared = self.clone.changed_paths(self.start, self.head) & self.clone.changed_paths(
+            self.start, upstream
+        )
+        settings = (*_WITHOUT_HOOKS, *_PLAIN_REBASE, *self._fallback_identity())
+        rebased = self.worktree.run_git(*settings, "rebase", "--quiet", "--onto", upstream, self.start)
+        if rebased.returncode:
+            conflicts = self.worktree.changed_paths("--diff-filter=U")
+        else:  # git merges without a conflict if both sides add the same key on different lines
+            conflicts = {path for path in shared if _is_invalid_yaml(self.worktree.folder / path)}
+        if conflicts:
+            raise self._competing_edit_error(upstream, sorted(conflicts))
+        if rebased.returncode:
+            raise CommandError(f"`git rebase` failed:\n{format_git_output(rebased)}")
+
+    def _competing_edit_error(self, upstream: str, paths: list[str]) -> CompetingEditError:
+        listing = ("log", "--no-show-signature", "--format=  %h %s (%an)", f"{self.start}..{upstream}")
+        commits = self.clone.run_git(*listing, "--", *paths).stdout.rstrip()
+        message = f"nothing was pushed, because another commit changed {', '.join(paths)} first:\n{commits}"
+        return CompetingEditError(message, REBASE)
+
+    def _fallback_identity(self) -> list[str]:
+        """Return settings for a missing author. Git guesses one only if the host name has a domain."""
+        if not any(
+            self.clone.run_git("var", f"GIT_{who}_IDENT").returncode for who in ("AUTHOR", "COMMITTER")
+        ):
+            return []
+        user, settings = getpass.getuser(), []
+        for key, value in {"user.name": user, "user.email": f"{user}@localhost"}.items():
+            if self.clone.run_git("config", key).returncode:
+                settings += ["-c", f"{key}={value}"]
+        return settings
+
+
+@contextmanager
+def temporary_worktree(clone: OperatorClone, commit: str, name: str = "publish") -> Iterator[OperatorClone]:
+    """Check out `commit` inside the clone's git directory. Commands that use one `name` take turns."""
+    home = Path(clone.git("rev-parse", "--path-format=absolute", "--git-common-dir"), "gitmesh", name)
+    folder = home / "worktree"
+    home.mkdir(parents=True, exist_ok=True)
+    with fsops.exclusive_lock(home, announce_lock_wait):
+        shutil.rmtree(folder, ignore_errors=True)  # a killed command could not remove it
+        try:
+            add = ("worktree", "add", "--quiet", "--force", "--force", "--detach", str(folder), commit)
+            clone.git(*_WITHOUT_HOOKS, *add, failed="cannot create a temporary worktree")
+            yield OperatorClone(folder)
+        finally:
+            clone.run_git("worktree", "remove", "--force", "--force", str(folder))
+
+
+def _mode_of(file: Path) -> int:
+    return 0o755 if file.is_file() and file.stat().st_mode & 0o100 else 0o644
+
+
+def _is_invalid_yaml(file: Path) -> bool:
+    return file.suffix == ".yaml" and file.is_file() and bool(read(file.name, file.read_bytes())[1])

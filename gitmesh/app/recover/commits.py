@@ -1,0 +1,62 @@
+"""Work out the content of a recovery's two commits, to keep the operator's other edits out of them."""
+
+from __future__ import annotations
+
+from gitmesh.app.edits.save_edits import Changes
+from gitmesh.app.keys.node_token import NodeFile
+from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
+from gitmesh.app.recover.plan import RecoveryPlan
+from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder, host_git, take_seat
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.backup import CREDENTIAL
+from gitmesh.trust.sops_rules import RULES
+
+
+def with_roles_moved(checkout: Checkout, plan: RecoveryPlan) -> Checkout:
+    """Return the mesh with the lost nodes revoked, and their seats on the recovered node."""
+    revoked = (revoked_file(checkout, name) for name in plan.lost)
+    after = checkout.with_files({each.path: each.blob for each in revoked})
+    if plan.is_controller:
+        after = take_seat(after, CONTROLLER, plan.node).after()
+    if plan.hosts_git:
+        after = host_git(after, plan.machine(after))
+    elif (holder := find_holder(after, GIT)) and holder.node in plan.gone:
+        after = after.with_files({holder.at.file: None})  # the forge has replaced its repository
+    return after
+
+
+def revoked_file(checkout: Checkout, node: str) -> NodeFile:
+    return NodeFile(node, checkout.files[f"nodes/{node}.yaml"]).put({"state": "revoked"})
+
+
+def key_changes(committed: Checkout, written: Checkout, plan: RecoveryPlan) -> Changes:
+    """Return the commit that replaces the keys, which earlier stages have `written` to the working tree.
+
+    Keys cannot be generated again, so they are taken as written. So are bundled modules, which differ
+    between releases. Every other edit is repeated on the `committed` files.
+    """
+    expected = with_roles_moved(committed, plan)
+    expected = expected.with_files(clear_confirmations(expected, plan.services))
+    changes = committed.differing({**dict.fromkeys(committed.files), **expected.files})
+    key_files = ("trust/", RULES, f"nodes/{plan.node}.yaml", f"handed/{CREDENTIAL}.yaml")
+    for path in {*committed.files, *written.files}:
+        is_bundled = path in changes and path not in committed.files and not path.startswith("assignments/")
+        if is_bundled or path.startswith(key_files):
+            changes[path] = written.files.get(path)
+    return committed.differing(changes)
+
+
+def replaces_keys(change: CommittedChange, plan: RecoveryPlan) -> bool:
+    """Return whether the change is the first commit of the recovery, and has nothing else."""
+    if not any(path.startswith("trust/") for path in change.paths):
+        return False
+    before, after = change.before, change.after
+    edits = before.differing({**dict.fromkeys(before.files), **after.files})
+    return edits.keys() == change.paths and edits == key_changes(before, after, plan)
+
+
+def requests_data(change: CommittedChange, plan: RecoveryPlan) -> bool:
+    """Return whether the change is the second commit of the recovery, and has nothing else."""
+    expected = restore_services(change.before, plan.services)
+    return bool(expected) and expected == {path: change.after.files.get(path) for path in change.paths}
