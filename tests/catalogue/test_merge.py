@@ -2,7 +2,6 @@
 
 import pytest
 
-from gitmesh import __version__
 from gitmesh.catalogue import bundled, merge
 from gitmesh.catalogue.bundled import definitions, origin_of, release_files, releases, stamped, unstamped
 from gitmesh.catalogue.merge import merge_definition
@@ -97,4 +96,4 @@ def test_live_marks_arrive_once_the_mesh_names_a_release_that_reads_them():
 def test_own_module_with_a_bundled_name_is_not_a_copy():
     main = "modules/gitea/module.yaml"
     assert origin_of({main: notes()[MAIN].replace(b"notes", b"gitea")}, main) is None
-    assert origin_of(release_files(), main) == __version__
+    assert release_files(origin_of(release_files(), main))[main] == release_files()[main]

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.demo.postgres import find_postgres
-from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from tests.in_process_git import in_process_git
 from tests.real import require
 from tests.world import World
@@ -32,8 +32,8 @@ def snapshot_of() -> Iterator[Callable[[str], World]]:
 
 @pytest.fixture
 def release() -> str:
-    """The mesh's format. Tests override it with the mark `with_manual_moves`."""
-    return FORMAT_RELEASES[-1]
+    """The release that the mesh names. Tests override it with the mark `with_manual_moves`."""
+    return __version__
 
 
 @pytest.fixture

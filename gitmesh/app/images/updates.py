@@ -20,7 +20,8 @@ from gitmesh.app.images.registry_logins import with_logins
 from gitmesh.app.workspace.arguments import require_assignment, require_module, whole_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
-from gitmesh.catalogue.bundled import module_path, origin_of, release_files
+from gitmesh.catalogue.bundled import module_path, origin_of, release_files, releases
+from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_overrides import effective_pins, overriding_keys
 from gitmesh.core.model.image_versions import repository
@@ -250,16 +251,17 @@ def _deployed_versions(checkout: Checkout, line: ImageLine) -> tuple[str, ...]:
     return tuple(entry.versions[container] for entry in entries if container in entry.versions)
 
 
-def bundled_images(module: str) -> list[ImageLine]:
-    """Return the images of this release's module of that name, if it has one."""
+def bundled_images(module: str, release: str = __version__) -> list[ImageLine]:
+    """Return the images of a release's module of that name, if it has one."""
     main = module_path(module)
-    return list(image_lines(main, read(main, release_files().get(main, b""))[0]))
+    return list(image_lines(main, read(main, release_files(release).get(main, b""))[0]))
 
 
 def _with_bundled_range(checkout: Checkout, line: ImageLine) -> ImageLine:
     """Restore the `versions` that a module loses when it is copied into a mesh with older formats."""
-    if line.versions is None and origin_of(checkout.files, module_path(line.module)) == __version__:
-        for bundled in bundled_images(line.module):
+    origin = None if line.versions else origin_of(checkout.files, module_path(line.module))
+    if origin in releases() and can_read(origin, V0_4):
+        for bundled in bundled_images(line.module, origin):
             if bundled.repository == line.repository:
                 return replace(line, versions=bundled.versions, is_sidecar=bundled.is_sidecar)
     return line

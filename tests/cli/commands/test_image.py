@@ -13,8 +13,11 @@ import click
 import jsonschema
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.start.images import PinImagesStep
 from gitmesh.assets import asset
+from gitmesh.catalogue.bundled import release_files, stamped, without_newer_keys
+from gitmesh.core.model.format_versions import V0_4
 from gitmesh.images.update import image_lines
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
@@ -115,6 +118,15 @@ def test_only_major_leaves_the_supported_versions(mesh, registry):
     assert selected("update", "notes", "--major") == ("2.6.0", ["unsupported"])
     registry.push("example/notes:2.6.1")
     assert selected("update", "notes") == ("2.6.1", ["unsupported"])
+
+
+@pytest.mark.parametrize("release", [V0_4, __version__])
+def test_copy_without_its_range_keeps_that_of_its_release(mesh, registry, release):
+    main = "modules/gitea/module.yaml"
+    (mesh / main).write_bytes(stamped(without_newer_keys(release_files(release)), release)[main])
+    edit(mesh / main, ["containers", "gitea", "image"], f"docker.io/gitea/gitea:28.4.0@sha256:{'a' * 64}")
+    registry.push("gitea/gitea:99.0.0")
+    assert selected("update", "gitea", "--major") == ("99.0.0", ["unsupported"])
 
 
 @pytest.mark.parametrize(

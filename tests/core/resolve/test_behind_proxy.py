@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.refusal import Code
@@ -56,7 +57,7 @@ def test_invalid_range_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("file", "old", "new", "code"),
     [
-        ("mesh.yaml", "0.4.0", "0.3.0", Code.RELEASE_NEEDED),
+        ("mesh.yaml", __version__, "0.3.0", Code.RELEASE_NEEDED),
         (ASSIGNMENT, "- mesh-edge", "", Code.ROUTE_BAD),
         (MODULE, "provisioner: {adapter: edge, at: config}", "", Code.ROUTE_BAD),
     ],
@@ -87,7 +88,7 @@ def test_interface_address_is_refused_with_its_network(text: str, network: str) 
 
 
 def test_older_mesh_is_told_to_upgrade() -> None:
-    older = {"mesh.yaml": behind()["mesh.yaml"].replace("0.4.0", "0.3.0")}
+    older = {"mesh.yaml": behind()["mesh.yaml"].replace(__version__, "0.3.0")}
     (refusal,) = resolved({}, older).refusals
     assert refusal.answers[0].command == "gitmesh upgrade"
 

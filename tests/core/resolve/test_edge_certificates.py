@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.catalogue.bundled import release_files
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
@@ -48,7 +49,7 @@ def test_released_caddy_module_gets_the_certificate_without_a_restart() -> None:
 @pytest.mark.parametrize(
     ("old", "new", "code"),
     [
-        ("'0.4.0'", "'0.3.0'", Code.RELEASE_NEEDED),
+        (__version__, "0.3.0", Code.RELEASE_NEEDED),
         ("domain: example.org", "domain: home.arpa", Code.ROUTE_BAD),
         ("domain:", "behind-proxy: [127.0.0.1]\ndomain:", Code.ROUTE_BAD),
     ],

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.record import Record
@@ -70,7 +71,7 @@ def test_only_the_front_proxy_is_forwarded() -> None:
 
 
 def test_older_format_keeps_the_manual_move() -> None:
-    _, after = edge_move({"mesh.yaml": base()["mesh.yaml"].replace("0.4.0", "0.3.0")})
+    _, after = edge_move({"mesh.yaml": base()["mesh.yaml"].replace(__version__, "0.3.0")})
     assert (after.record.transfers, after.record.of("caddy@athens").forwarded_by) == ({}, None)
 
 

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.codec import DecodeError, decode, encode
@@ -35,8 +36,8 @@ def gate(**keys: object) -> dict[str, str]:
     return {GATE_FILE: json.dumps(keys)}
 
 
-def mesh_file(more: str = "", release: str = "0.4.0") -> dict[str, str]:
-    return {"mesh.yaml": base()["mesh.yaml"].replace("0.4.0", release) + more}
+def mesh_file(more: str = "", release: str = __version__) -> dict[str, str]:
+    return {"mesh.yaml": base()["mesh.yaml"].replace(__version__, release) + more}
 
 
 def steps(old: Resolution, new: Resolution) -> set[tuple[str, Verb, str]]:

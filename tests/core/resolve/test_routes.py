@@ -8,10 +8,10 @@ from functools import cache
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.declare.inputs import affected_nodes, digest_inputs, select_nodes
 from gitmesh.core.model.declaration import ConsumerSpec, GuardSpec
-from gitmesh.core.model.format_versions import FORMAT_RELEASES
 from gitmesh.core.model.health_hosts import host_at_local_edge
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code
@@ -116,7 +116,7 @@ def test_sign_in_is_refused_unless_it_can_be_enforced() -> None:
             dict.fromkeys((GATE_FILE, "modules/gate/module.yaml", "contracts/forward-auth.yaml"), ""),
             Code.NO_PROVIDER,
         ),
-        ({"mesh.yaml": base()["mesh.yaml"].replace(FORMAT_RELEASES[-1], "0.2.0")}, Code.RELEASE_NEEDED),
+        ({"mesh.yaml": base()["mesh.yaml"].replace(__version__, "0.2.0")}, Code.RELEASE_NEEDED),
         ({caddy: base()[caddy].partition("    provisioner:")[0]}, Code.ROUTE_BAD),
     ):
         assert codes(resolved({"sign-in": True}, files)) == [code]
