@@ -41,7 +41,10 @@ NO_CREDENTIAL = Secret(b"")
 _FOLDER = "gitmesh-check/locks"
 _SECONDS = 60
 _RETRY = Retry(5, connect=1, read=0, other=0, redirect=False, status_forcelist=(500, 503), backoff_factor=1)
-_DENIALS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+
+
+class ForbiddenError(BackupError):
+    """The storage responded with 403, as it also does if it admits only other addresses."""
 
 
 def probe_storage(storage: BackupStorage) -> None:
@@ -59,17 +62,25 @@ def probe_storage(storage: BackupStorage) -> None:
             else:
                 _probe_sftp(storage, name, content)
     except S3Error as error:
-        cause = BackupCause.DENIED if error.response.status in _DENIALS else BackupCause.OTHER
-        raise BackupError(f"{error.code}: {error.message}", cause) from None
+        raise _status_error(error.response.status, f"{error.code}: {error.message}") from None
     except HTTPError as error:
         reason = (error.reason if isinstance(error, MaxRetryError) else None) or error
         raise BackupError(str(reason.__cause__ or reason), BackupCause.UNREACHABLE) from None
-    except (MinioException, ParseError):
+    except (MinioException, ParseError) as error:
+        if f"Response code: {HTTPStatus.FORBIDDEN:d}," in str(error):  # a proxy's error page
+            raise _status_error(HTTPStatus.FORBIDDEN, "a request returned 403 Forbidden") from None
         raise BackupError("the server does not respond like an S3 endpoint") from None
     except ValueError as error:  # the S3 client validates names and responses
         raise BackupError(str(error)) from None
     except subprocess.TimeoutExpired:
         raise BackupError("the server did not respond in time", BackupCause.UNREACHABLE) from None
+
+
+def _status_error(status: int, message: str) -> BackupError:
+    if status == HTTPStatus.FORBIDDEN:
+        return ForbiddenError(message, BackupCause.DENIED)
+    is_denied = status == HTTPStatus.UNAUTHORIZED
+    return BackupError(message, BackupCause.DENIED if is_denied else BackupCause.OTHER)
 
 
 def _probe_rest(storage: BackupStorage, pool: PoolManager, name: str, content: bytes) -> None:
@@ -78,8 +89,7 @@ def _probe_rest(storage: BackupStorage, pool: PoolManager, name: str, content: b
     for method, body in (("POST", content), ("GET", None), ("DELETE", None)):
         reply = pool.request(method, url, body=body, headers=login, redirect=False)
         if reply.status != HTTPStatus.OK:
-            cause = BackupCause.DENIED if reply.status in _DENIALS else BackupCause.OTHER
-            raise BackupError(f"a {method} request returned {reply.status} {reply.reason}", cause)
+            raise _status_error(reply.status, f"a {method} request returned {reply.status} {reply.reason}")
         if method == "GET" and reply.data != content:
             raise BackupError("the server does not respond like restic's REST server")
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from gitmesh.app.backup.probe import probe_storage
+from gitmesh.app.backup.probe import ForbiddenError, probe_storage
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.remote.access import Route, route_in
@@ -38,6 +38,7 @@ class _Request(Struct, frozen=True):
 class _Result(Struct, frozen=True):
     error: str | None
     is_unreachable: bool = False
+    is_forbidden: bool = False
 
 
 def check_storage(checkout: Checkout, settings: BackupSettings, credential: Secret) -> bool:
@@ -49,7 +50,7 @@ def check_storage(checkout: Checkout, settings: BackupSettings, credential: Secr
     warn(f"the storage test failed on this machine, so trying a node: {result.error}")
     if on_node := _probe_on_node(checkout, request, credential):
         result = on_node
-    elif result.is_unreachable:
+    elif result.is_unreachable or result.is_forbidden:  # the storage may admit only the nodes
         warn("warning: the storage is untested, because no node could run the test over SSH")
         return False
     if result.error is None:
@@ -79,7 +80,7 @@ def _probe_here(request: _Request, credential: Secret) -> _Result:
     try:
         probe_storage(BackupStorage(credential=credential, **msgspec.structs.asdict(request)))
     except BackupError as error:
-        return _Result(str(error), error.cause is BackupCause.UNREACHABLE)
+        return _Result(str(error), error.cause is BackupCause.UNREACHABLE, isinstance(error, ForbiddenError))
     return _Result(None)
 
 

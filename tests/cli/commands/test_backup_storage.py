@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from threading import Thread
 
 import pytest
 from msgspec.structs import replace
@@ -18,7 +22,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.host.backup.restic import BackupCause, BackupError
 from gitmesh.trust.secret import Secret
 from tests.cli.commands.test_backup import URL, backup, gitmesh
-from tests.host.backup.storage_servers import CREDENTIAL, rest_storage, s3_storage, sftp_storage
+from tests.host.backup.storage_servers import ADDRESS, CREDENTIAL, rest_storage, s3_storage, sftp_storage
 from tests.world import World, git
 
 S3 = "s3:https://s3.example.org/bucket"
@@ -107,6 +111,54 @@ def test_storage_may_admit_only_the_nodes(
         assert gitmesh(world, "backup", "enable", URL, "--wait=0").exit_code == 1
     assert open_mesh(world.mesh).mesh.backup.url == storage.url
     assert gitmesh(world, "backup", "enable", URL, "--wait=0").exit_code == 0
+
+
+@contextmanager
+def denying_server(status: int, kind: str) -> Iterator[str]:
+    """Respond to every request with `status`, and yield the storage's HTTP URL."""
+
+    class Handler(BaseHTTPRequestHandler):
+        error_content_type = kind
+        error_message_format = "<Error><Code>AccessDenied</Code><Message>Denied</Message></Error>"
+
+        def deny(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_error(status)
+
+        do_GET = do_HEAD = do_POST = do_PUT = deny  # noqa: N815 - http.server's names
+
+    with HTTPServer((ADDRESS, 0), Handler) as server:
+        Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"http://{ADDRESS}:{server.server_port}/mesh"
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("scheme", "status", "kind", "is_node_asked", "code"),
+    [
+        ("s3", 403, "application/xml", False, 0),
+        ("s3", 403, "text/html", False, 0),
+        ("rest", 403, "text/html", False, 0),
+        ("rest", 401, "text/html", False, 1),
+        ("s3", 403, "application/xml", True, 1),
+    ],
+)
+def test_403_is_only_a_warning_if_no_node_can_be_asked(
+    world, tmp_path, node_program, *, scheme, status, kind, is_node_asked, code
+):
+    if not is_node_asked:
+        node_program.with_name("ssh").write_text("#!/bin/sh\nexit 255")
+    (tmp_path / "key").write_text(CREDENTIAL.text())
+    before = world.refs("refs/heads/main")
+    with denying_server(status, kind) as url:
+        options = (f"--storage-key={tmp_path}/key", "--wait=0", "--format=json")
+        result = gitmesh(world, "backup", "enable", f"{scheme}:{url}", *options)
+    assert result.exit_code == code, result.output
+    is_pushed = world.refs("refs/heads/main") != before
+    assert is_pushed == ("untested" in result.stderr) == (code == 0)
 
 
 @pytest.mark.integration
