@@ -33,11 +33,6 @@ from gitmesh.trust.keys import AgeKey, read_key
 from gitmesh.trust.sshsig import raw_key
 
 _VAULT_STATUS = "gitmesh vault status --format json || echo '{}'"
-_DEPLOY = """\
-result=$(gitmesh deploy --format json) || { echo "$result"; exit 1; }
-echo "$result"; echo "$result" | grep -q '"held": null'
-"""
-"""Deploys main, and also fails if the controller only holds it back."""
 
 
 class RoleMove(Struct, frozen=True):
@@ -93,15 +88,13 @@ class RoleMove(Struct, frozen=True):
 
     def take_over(self) -> None:
         """Start the roles on the new node, once main and any approval name it."""
-        removal, route = self.removal, route_in(self.removal.checkout, self.removal.new)
-        steps = self._vault_steps()
-        if CONTROLLER in removal.roles or GIT in removal.roles:
-            steps.append(ShellStep(route, _DEPLOY, purpose=f"Deploy from {removal.new}."))
-
+        removal, steps = self.removal, self._vault_steps()
         git = GitHostMove(removal, self.on_step) if GIT in removal.roles else None
         if git:
             git.copy()
         run_steps(steps, self.on_step)
+        if CONTROLLER in removal.roles or GIT in removal.roles:
+            self._deploy()
         if git:
             git.announce()
 
@@ -112,6 +105,20 @@ class RoleMove(Struct, frozen=True):
             self.take_over()
         elif current.checkout.mesh.vault == current.new:
             run_steps(self._vault_steps(), self.on_step)
+
+    def _deploy(self) -> None:
+        """Deploy main from the new node, and also fail if the controller only holds it back."""
+        node = self.removal.new
+        route = route_in(self.removal.checkout, node)
+        step = ShellStep(route, "gitmesh deploy --format json", purpose=f"Deploy from {node}.")
+        self.on_step(step)
+        output = step.run()
+        try:
+            held = json.loads(output.splitlines()[-1])["held"]  # a login script may print a greeting
+        except (ValueError, LookupError, TypeError):
+            raise CommandError(f"{node} did not report the result of its deploy", "gitmesh status") from None
+        if held is not None:
+            raise CommandError(f"{node} did not deploy main: {held}", "gitmesh status")
 
     def _vault_steps(self) -> list[ShellStep]:
         """Return the step that restores the vault's store, unless the new node already uses it."""

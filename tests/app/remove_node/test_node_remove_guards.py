@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock, PropertyMock
 
@@ -168,6 +169,23 @@ def test_vault_is_restored_once_if_its_move_was_deployed_first(
         command(world)._start_roles(removal(world))
         world.pull(NEW, world.pass_time(60))
     assert len(restored) == 1 and read_vault_status(root)[1].backup.seq
+
+
+@pytest.mark.parametrize(
+    ("output", "is_deployed"),
+    [
+        ('Welcome\n{"held":null}\n', True),
+        ('{"rollout": {"held": null}, "held": "an operator must approve"}', False),
+        ('"held": null', False),
+        ("", False),
+    ],
+)
+def test_new_controller_must_report_that_it_holds_nothing(output, is_deployed, monkeypatch):
+    monkeypatch.setattr(role_move, "route_in", lambda _, node: node)
+    monkeypatch.setattr(ShellStep, "run", lambda _: output)
+    move = role_move.RoleMove(Mock(new=NEW, roles=[role_move.CONTROLLER]), Mock(), None, Mock())
+    with nullcontext() if is_deployed else pytest.raises(CommandError):
+        move.take_over()
 
 
 def test_cancellation_fails_while_the_services_are_down(world: World) -> None:
