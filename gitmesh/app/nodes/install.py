@@ -86,7 +86,7 @@ _AWAIT_CLOUD_INIT = "timeout 600 cloud-init status --wait > /dev/null 2>&1 || tr
 # DPkg::Lock::Timeout does not cover the locks on apt's lists and downloads.
 _DEFINE_APT = """\
 apt_get() {
-  for attempt in $(seq 120); do
+  for _ in $(seq 120); do
     output=$(LC_ALL=C apt-get -qq "$@" 2>&1) && return
     case $output in *'Could not get lock'*) sleep 5 ;; *) break ;; esac
   done

@@ -293,7 +293,7 @@ def _remote_state_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obs
 
 
 def _move_aside_command(path: str) -> str:
-    return f"mv {shlex.quote(path)} {shlex.quote(path)}.$(date +%s)"
+    return f'mv {shlex.quote(path)} {shlex.quote(path)}."$(date +%s)"'
 
 
 def mesh_name(survey: Survey) -> str:

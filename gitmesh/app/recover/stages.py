@@ -96,7 +96,7 @@ class MeshRecovery(Struct, frozen=True):
         if self.plan.hosts_git:
             repo = self.plan.machine(self._open()).repo
             lines.append(f"rm -f /{SSH_FILES[KeyRole.CONTROLLER]}")  # it offers only the forge's key
-            lines.append(f"test ! -e {repo} || mv {repo} {repo}.replaced-$(date +%s)")
+            lines.append(f'test ! -e {repo} || mv {repo} {repo}.replaced-"$(date +%s)"')
         self._run(
             ShellStep(self.plan.host, "\n".join(lines), purpose=f"Prepare {self.plan.node} for its roles.")
         )
@@ -106,7 +106,7 @@ class MeshRecovery(Struct, frozen=True):
             return
         first = self.plan.machine(self._open())
         load = (
-            'cd $0; cat > mesh.bundle; git --git-dir=. fetch -q mesh.bundle "refs/*:refs/*"; rm mesh.bundle'
+            'cd "$0"; cat > mesh.bundle; git --git-dir=. fetch -q mesh.bundle "refs/*:refs/*"; rm mesh.bundle'
         )
         self._run(
             *start_steps.bare_repo_steps(first),

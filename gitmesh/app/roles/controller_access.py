@@ -20,7 +20,7 @@ from gitmesh.repo.yaml.edit import put
 _CONFIG = f"/{SSH_FILES[KeyRole.CONTROLLER]}"
 _PROBE_REF = "refs/gitmesh/probe"
 _PROBE_BRANCH = """\
-next=$(git -c user.name=gitmesh -c user.email= commit-tree -m Probe -p {tip} {tip}^{{tree}})
+next=$(git -c user.name=gitmesh -c user.email= commit-tree -m Probe -p {tip} {tip}'^{{tree}}')
 reply=$(git push --atomic origin "$next":{ref} HEAD:{probe} HEAD:{probe}/clash 2>&1) || true
 case $reply in *'[remote rejected]'*declined*)
   echo "$reply"; echo "allow this node's controller key to push to" {ref}; exit 1

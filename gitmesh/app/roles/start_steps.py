@@ -143,7 +143,10 @@ def copy_accounts_step(
         old, f"sed '{without_nodes}; / {_KEY_COMMENT}$/d' {shlex.quote(ssh_folder)}/authorized_keys"
     )
     lines = [account_line(first.repo, name, account) for name, account in nodes.items()]
-    merge = f"sed '{without_nodes}' $0 > $0.old; awk '!seen[$0]++' - $0.old > $0.new; mv $0.new $0; rm $0.old"
+    merge = (
+        f'sed \'{without_nodes}\' "$0" > "$0.old"; awk \'!seen[$0]++\' - "$0.old" > "$0.new"; '
+        'mv "$0.new" "$0"; rm "$0.old"'
+    )
     return ShellStep(
         first.host,
         f"{_AS_GIT} sh -ec {shlex.quote(merge)} {_AUTHORIZED_KEYS}",
@@ -213,7 +216,7 @@ def loopback_step(first: FirstMachine) -> ShellStep:
         first.host,
         f"cat > {SSH_CONFIG}\n"
         f"for port in $(sshd -T | sed -n 's/^port //p') {first.port}; do\n"
-        f"  ssh-keyscan -t ed25519 -p $port {_LOOPBACK} | cut -d' ' -f3 | grep -qFf - /etc/ssh/*.pub "
+        f"  ssh-keyscan -t ed25519 -p \"$port\" {_LOOPBACK} | cut -d' ' -f3 | grep -qFf - /etc/ssh/*.pub "
         "|| continue\n"
         f'  sed -Ei "s,^(origin|mailbox):.*{first.repo}.*,\\1: {url}," /{NODE_FILE}\n'
         "  break\n"
@@ -228,8 +231,8 @@ def hook_steps(host: Route | str, repo: str, purpose: str = "") -> Iterator[Shel
     for hook in _HOOKS:
         source = asset("hooks") / Path(hook).name
         # An interrupted connection truncates the input, and an empty hook would accept every push.
-        is_complete = f"test $(wc -c < $0.new) = {source.stat().st_size}"
-        put = f"cat > $0.new && {is_complete} && chmod 755 $0.new && mv $0.new $0"
+        is_complete = f'test "$(wc -c < "$0.new")" = {source.stat().st_size}'
+        put = f'cat > "$0.new" && {is_complete} && chmod 755 "$0.new" && mv "$0.new" "$0"'
         yield ShellStep(host, f"{_AS_GIT} sh -c '{put}' {repo}/{hook}", source.read_bytes, purpose)
         purpose = ""
 

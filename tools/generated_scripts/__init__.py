@@ -1,0 +1,1 @@
+"""The shell scripts that gitmesh generates, rendered with sample values for ShellCheck."""
