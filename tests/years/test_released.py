@@ -12,7 +12,12 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.app.demo.postgres import PostgresServer, find_postgres
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.nodes.install import Survey
 from gitmesh.app.recover.backups import BackupReader
+from gitmesh.app.remote.access import Route
+from gitmesh.app.upgrade import nodes as upgrade_nodes
+from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
 from gitmesh.deploy.audit import audit
@@ -38,11 +43,17 @@ from tests.years.released import (
     DUMP,
     KEPT,
     POSTGRES_ADDRESS,
+    PREVIEW,
     RELEASES,
+    STAGING,
+    STAGING_RELEASES,
+    STOPPED,
     STORAGE,
     STORAGE_PORT,
     SUPERUSER,
     load_dump,
+    shop,
+    shop_registry,
     unpack,
 )
 from tests.years.simulated_containers import QUICK, Addresses, Application
@@ -61,10 +72,21 @@ class ReleasedMesh(OperatedMesh):
         return False
 
     def states(self) -> States:
-        """Return the status of every assignment except Caddy."""
+        """Return the status of every assignment except Caddy and the shop, while it is stopped."""
         states = dict(super().states())
         assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
+        if STOPPED in states and open_mesh(self.world.mesh).mesh.assignments[STOPPED].stopped:
+            assert states.pop(STOPPED)["state"] == "stopped" and not self.runs(STOPPED)
         return states
+
+    def containers(self) -> dict[Path, tuple[int, bytes]]:
+        """Return the inode and content of each container's files. Replacing one would restart a service."""
+        folders = ("var/lib/gitmesh/files", "run/gitmesh/secrets")
+        found = (each for folder in folders for each in self.world.folder.glob(f"nodes/*/{folder}/*@*/**/*"))
+        return {each: (each.stat().st_ino, each.read_bytes()) for each in found if each.is_file()}
+
+    def runs(self, id_: str) -> bool:
+        return any(self.world.root("athens").glob(f"var/lib/gitmesh/files/{id_}/*.json"))
 
     def expose_to_podman(self, node: str, server: PostgresServer, password: Path) -> None:
         self._servers.mkdir()
@@ -145,6 +167,58 @@ def test_upgrading_gitmesh_changes_nothing(house: ReleasedMesh) -> None:
     assert house.gitea().kept() == {KEPT}
 
 
+def run_upgrade(house: ReleasedMesh) -> dict[str, object]:
+    """Run `gitmesh upgrade`, with a pull in place of each installation. Return its JSON result."""
+    root = first_root_digest(house.world.mesh)
+
+    def install(_: object, survey: Survey) -> tuple[()]:
+        house.pull(survey.host)
+        return ()
+
+    def deploy(*_: object) -> Outcome:
+        house.settle()
+        return Outcome.HEALTHY  # the command itself would wait for Caddy
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Survey, "of", lambda route, _: Survey(route, {"node": [route.host], "root": [root]}))
+        patch.setattr(upgrade_nodes, "route_in", lambda _, name: Route(name))
+        patch.setattr(upgrade_nodes, "machine_obstacles", lambda _: ())
+        patch.setattr(upgrade_nodes, "_upgrade_steps", install)
+        patch.setattr("gitmesh.app.upgrade.run._deploy", deploy)
+        return json.loads(house.run("upgrade", "--yes", "--format=json").splitlines()[-1])
+
+
+@pytest.mark.real
+@pytest.mark.in_process_git
+@pytest.mark.parametrize("release", STAGING_RELEASES)
+def test_upgrade_restarts_nothing_and_the_shop_is_then_operated(house: ReleasedMesh, tmp_path: Path) -> None:
+    world, containers = house.world, house.containers()
+    result = run_upgrade(house)
+    assert (result["result"], result["files"]) == ("upgraded", ["mesh.yaml"])
+    assert json.loads(world.deployed()["record.json"])["gitmesh"] == __version__
+    assert containers and house.containers() == containers
+    house.see_through()
+    assert not house.runs(STOPPED)
+    for each in (STAGING, PREVIEW):
+        assert shop(world, each).kept() == {each}
+
+    house.run("resume", STOPPED)
+    with shop_registry(tmp_path / "registry"):
+        house.run("image", "set", STAGING, "pr-7")
+    with shop(world, PREVIEW).session() as session:
+        ((database,),) = session.run("SELECT current_database()")
+    directory = shop(world, PREVIEW).directory()
+    house.run("preview", "shop-staging", "7", "--close")
+    house.merge("Resume the shop, release to staging and close the preview")
+    house.settle()  # a preview is purged after its node has stopped it
+    for each in (STAGING, STOPPED):
+        assert shop(world, each).kept() == {each}
+    assert b"shop:pr-7@" in world.joined()["nodes/athens/declaration.json"]
+    assert not house.runs(PREVIEW) and not directory.exists()
+    with shop(world, STAGING).session() as session:
+        assert not session.run("SELECT 1 FROM pg_database WHERE datname = :name", name=database)
+
+
 @pytest.mark.real
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("named", [False, True])
@@ -213,11 +287,17 @@ def test_restore_point_of_a_release_is_restored(release: str, tmp_path: Path) ->
         with house.gitea().session() as session:
             session.run("DROP TABLE kept")
         house.gitea().keep("after the backup")
+        shops = [STAGING] if release in STAGING_RELEASES else []
+        for each in shops:
+            shop(world, each).keep("after the backup")
 
-        house.run("restore", "gitea", "--yes", "--wait=0")
+        for each in ("gitea", *shops):
+            house.run("restore", each, "--yes", "--wait=0")
         house.settle()
         house.see_through()
         assert house.gitea().kept() == {KEPT}
+        for each in shops:
+            assert shop(world, each).kept() == {each}
 
 
 @pytest.mark.real
@@ -231,4 +311,5 @@ def test_recovery_key_opens_the_mesh_backup_of_a_release(release: str, tmp_path:
         git(tmp_path, "clone", "-q", "--mirror", BUNDLE, clone.name)
         assert git(clone, "rev-parse", "main") == git(world.bare, "rev-parse", "main")
         secrets = read_files(clone, git(clone, "rev-parse", BACKUP))
-        assert any(reader.points(secrets, open_mesh(world.mesh).record, "gitea@athens"))
+        for each in ("gitea@athens", *((STAGING, STOPPED) if release in STAGING_RELEASES else ())):
+            assert any(reader.points(secrets, open_mesh(world.mesh).record, each)), each

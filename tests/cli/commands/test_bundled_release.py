@@ -8,7 +8,7 @@ from gitmesh import __version__
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.shipped import shipped_files
 from gitmesh.catalogue.bundled import origin_of
-from gitmesh.core.model.format_versions import V0_2, V0_3
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4
 from tests.cli.mesh_setup import gitmesh
 from tests.years.released import unpack
 
@@ -24,7 +24,7 @@ def assign(world):
     return done.output
 
 
-@pytest.mark.parametrize(("release", "copied"), [(V0_2, V0_2), (V0_3, __version__)])
+@pytest.mark.parametrize(("release", "copied"), [(V0_2, V0_2), (V0_3, __version__), (V0_4, __version__)])
 def test_mesh_gets_the_newest_module_that_its_release_can_read(release, copied, tmp_path):
     world = unpack(release, tmp_path)
     assert origin_of(shipped_files(open_mesh(world.mesh), "gitea"), GITEA) == copied
