@@ -23,6 +23,7 @@ PURE = frozenset({
     "operator", "re", "string", "textwrap", "types", "typing", "unicodedata", "urllib.parse", "contextlib",
 })  # fmt: skip
 IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "__import__", "breakpoint"})
+JOINED_PLACEHOLDER = re.compile(r"gitmesh (image )?set \S+ \S+[=:](VALUE|NAME|PATH|NUMBER|NODE|TAG)\b")
 
 # Modules that may write files. Except for fsops, they write only temporary files or another tool's.
 MAY_WRITE: Mapping[str, str] = {
@@ -189,6 +190,16 @@ def terminal_use(module: str, tree: ast.AST) -> Iterator[str]:
             yield f"{module}:{node.lineno}: calls {name}; return a value or raise an error"
 
 
+def joined_placeholders(module: str, tree: ast.AST) -> Iterator[str]:
+    """Scripts replace whole words in the commands that errors, notes and fixes suggest."""
+    for node in nodes(tree):
+        if isinstance(node, ast.JoinedStr | ast.Constant):
+            parts = node.values if isinstance(node, ast.JoinedStr) else [node]
+            text = "".join(str(each.value) if isinstance(each, ast.Constant) else "x" for each in parts)
+            if JOINED_PLACEHOLDER.search(text):
+                yield f"{module}:{node.lineno}: a suggested command's placeholder is not a separate word"
+
+
 def comment_violations(module: str, source: str) -> Iterator[str]:
     """Report to-do comments and checker suppressions that give no reason."""
     for token in tokenize.generate_tokens(StringIO(source).readline):
@@ -213,6 +224,7 @@ def broken_rules(module: str, source: str) -> list[str]:
             direct_writes,
             randomness_use,
             positional_constructors,
+            joined_placeholders,
         )
         for each in check(module, tree)
     ]
@@ -284,6 +296,7 @@ BAD = [
     ("gitmesh.host.node.a", "import secrets", "imports secrets"),
     ("gitmesh.trust.a", "from random import choice", "imports random.choice"),
     ("gitmesh.trust.a", "import os\nos.urandom(3)", "os.urandom"),
+    ("gitmesh.app.a", "x = f'gitmesh set {id_} {key}=VALUE'", "not a separate word"),
     ("gitmesh.repo.git.a", "x = 1  # TODO later", "to-do comment"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401", "without a reason"),
     ("gitmesh.repo.git.a", "import os  # noqa", "without a reason"),

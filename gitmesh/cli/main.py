@@ -161,7 +161,7 @@ _SECRETS = (
 )
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "delete": [_REMOVE],
-    "env": [("to set an environment variable", "gitmesh set NAME env.KEY=VALUE")],
+    "env": [("to set an environment variable", "gitmesh set NAME env.KEY VALUE")],
     "ls": [_LIST],
     "mysql": [_DATABASE],
     "pause": [

@@ -199,7 +199,7 @@ def verify_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     try:
         registry.inspect(line.image, mesh.registries)
     except RegistryError as error:
-        error.command = error.command or f"gitmesh image set {line.owner} {line.repository}:TAG"
+        error.command = error.command or f"gitmesh image set {line.owner} TAG --container {line.keys[1]}"
         raise
     return complete_image(line, mesh)
 

@@ -287,6 +287,33 @@ def test_every_refusal_has_automatic_fix_or_exemption():
     assert all(any(name.startswith(each) for name in unanswered) for each in MANUAL_FIX_CASES)
 
 
+def test_placeholders_of_commands_are_separate_words():
+    """Scripts split a command at spaces, and at the `@` in NAME@NODE."""
+    answers = [each for name in REFUSED for found in refusals(*load_case(name)) for each in found["answers"]]
+    commands = [each for each in answers if each["command"] and each["placeholders"]]
+    assert any("VALUE" in each["placeholders"] for each in commands)
+    for each in commands:
+        assert each["placeholders"].keys() <= set(re.split("[ @]", each["command"])), each
+
+
+@pytest.mark.parametrize("value", ["two words", "a=b", "-v", ""])
+@pytest.mark.parametrize("by_word", [True, False])
+def test_placeholder_is_replaced_as_a_word_or_as_text(mesh, value, by_word):
+    image = f"docker.io/example/notes:1@sha256:{'0' * 64}"
+    module = "module: notes\nrequires: {title: {operator: {type: string}}}\n"
+    module += f"containers: {{app: {{image: '{image}', env: {{TITLE: '${{title:value}}'}}}}}}\n"
+    (mesh / "modules/notes").mkdir()
+    (mesh / "modules/notes/module.yaml").write_text(module)
+    (assignment := mesh / "assignments/athens/notes.yaml").touch()
+    command = check()[0]["answers"][0]["command"]
+    if by_word:
+        words = [value if each == "VALUE" else each for each in shlex.split(command)]
+    else:
+        words = shlex.split(command.replace("VALUE", shlex.quote(value)))
+    assert gitmesh(*words[1:]).exit_code == 0
+    assert read("", assignment.read_bytes())[0]["values"] == {"title": value}
+
+
 def files_after_fix(files, answer, fill=fill_placeholders):
     mended = dict(files)
     for edit in answer["edits"]:

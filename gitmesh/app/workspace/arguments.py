@@ -91,7 +91,7 @@ def assignment_target(checkout: Checkout, name: str, node: str | None) -> tuple[
         raise UsageError(
             f"`{module}` is not assigned yet{candidates_hint(module, checkout.mesh.assignments)}\n"
             f"to assign it, name one of the nodes: {first_and_more(sorted(checkout.mesh.nodes))}",
-            f"gitmesh assign {module}@NODE",
+            f"gitmesh assign {module} NODE",
         )
     return module, node or require_assignment(checkout, module).node
 

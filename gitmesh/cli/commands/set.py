@@ -161,8 +161,9 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
         key, equals, value = word.partition("=")
         if unset or not (key and equals):
             raise UsageError(
-                "pass either KEY=VALUE pairs, or one KEY with --unset\nquote a value that contains spaces",
-                "gitmesh set NAME KEY=VALUE",
+                "pass either KEY=VALUE pairs, or one KEY with its VALUE or --unset\n"
+                "quote a value that contains spaces",
+                "gitmesh set NAME KEY VALUE",
             )
         if key in values:
             raise UsageError("the same KEY was given twice\nto set a list, separate its items with commas")

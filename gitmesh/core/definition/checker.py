@@ -65,7 +65,7 @@ def handed_value_fix(name: str, text: str) -> Fix:
 
 def value_fix(assignment: str, key: str, schema: Schema, text: str) -> Fix:
     """Return a fix that runs `gitmesh set` with a value that satisfies `schema`."""
-    return Fix(text, f"gitmesh set {assignment} {key}=VALUE", types={"VALUE": schema})
+    return Fix(text, f"gitmesh set {assignment} {key} VALUE", types={"VALUE": schema})
 
 
 def place_fix(assignment: Assignment, requirement: Requirement, text: str) -> Fix:

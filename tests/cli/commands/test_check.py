@@ -49,7 +49,7 @@ def test_all_refusals_are_reported_together(tmp_path: Path) -> None:
     for code in ("ambiguous-provider", "value-missing", "seat-unheld"):
         assert done.output.count(f"refused[{code}]: ") == 1, code
     assert "(holds `mesh-store`): gitmesh pin gitea@athens database postgres@sparta\n" in done.output
-    assert "= fix: set a value for this assignment: gitmesh set gitea@athens web.name=VALUE\n" in done.output
+    assert "= fix: set a value for this assignment: gitmesh set gitea@athens web.name VALUE\n" in done.output
     assert "gitmesh assign gitmesh-vault delphi --hold mesh-vault\n" in done.output
     assert "\n3 refusals in 1 file; nothing is deployed until they are fixed\n" in done.output
     assert "\x1b" not in done.output, "no colour in a pipe"
