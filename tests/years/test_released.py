@@ -221,7 +221,10 @@ def test_upgrade_restarts_nothing_and_the_shop_is_then_operated(house: ReleasedM
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
-@pytest.mark.parametrize("named", [False, True])
+@pytest.mark.parametrize(
+    ("release", "named"),
+    [(each, False) for each in RELEASES] + [(each, True) for each in RELEASES if each != FORMAT_RELEASES[-1]],
+)
 def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
     """This also works if the mesh keeps its older formats."""
     secrets = house.gitea().secrets()
