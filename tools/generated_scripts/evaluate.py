@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator, Mapping, Sequence
 from copy import deepcopy
+from typing import Any
 from unittest.mock import patch
 
 
@@ -36,7 +37,7 @@ class _Substitution(ast.NodeTransformer):
         self._samples = samples
         self._condition = condition
 
-    def visit(self, node: ast.AST) -> ast.AST:
+    def visit(self, node: ast.AST) -> Any:
         if isinstance(node, ast.IfExp):
             return self.visit(node.body if self._condition else node.orelse)
         is_read = isinstance(node, ast.expr) and not isinstance(getattr(node, "ctx", None), ast.Store)
