@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.nodes.retirement import retire_node
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.data.receipts import receipt_of
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.transfer import Storage, TransferPhase, TransferProgress
 from tests.cli.commands.test_node_remove import deploy
 from tests.world import World
@@ -28,7 +28,7 @@ def removal(world: World) -> Removal:
 def world(tmp_path: Path) -> World:
     """The first stage is deployed for sparta, whose server has a local and a remote consumer."""
     world = World.begin(tmp_path)
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
     world.write("assignments/sparta/gitea.yaml", "values: {web.name: other.example.org}\n")
     world.write("assignments/delphi/postgres.yaml", "{}\n")

@@ -13,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
 from gitmesh.app.nodes.retirement import retire_node
@@ -29,7 +30,6 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.cli.main import cli
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.repo.git.transport import Access
@@ -49,7 +49,7 @@ def world(tmp_path: Path) -> World:
     world = World.begin(tmp_path)
     for name in ("athens/gitea", "delphi/caddy"):
         (world.mesh / f"assignments/{name}.yaml").unlink()
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.commit_push()
     world.edit(f"nodes/{OLD}.yaml", ["successor"], NEW)
     assert deploys(world)

@@ -5,6 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from gitmesh import __version__
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.declare.declarations import build_declarations
@@ -211,7 +212,7 @@ def test_secret_is_accepted_once_the_new_release_is_deployed(world):
     world.commit_push()
     world.deploy()
     git(world.mesh, "fetch", "-q")
-    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.commit_push()
     assert set_secret(world, "env.KEY", "ab$cd").exit_code == 3
     world.deploy()

@@ -12,6 +12,7 @@ from contextlib import suppress
 import click
 import pytest
 
+from gitmesh import __version__
 from tests.cli.mesh_setup import MeshSetup, gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.world import git
@@ -24,7 +25,7 @@ def mesh(tmp_path_factory: pytest.TempPathFactory) -> MeshSetup:
     """A mesh in which only delphi has reported."""
     mesh = MeshSetup.enrolled(tmp_path_factory.mktemp("nodes"))
     settings = mesh.mesh / "mesh.yaml"
-    settings.write_text(settings.read_text() + "gitmesh: '0.4.0'\n")
+    settings.write_text(settings.read_text() + f"gitmesh: '{__version__}'\n")
     git(mesh.mesh, "commit", "-qam", "Select the formats")
     git(mesh.mesh, "push", "-q", "origin", "main")
     mesh.deploy()

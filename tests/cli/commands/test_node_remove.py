@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
 from gitmesh.app.remove_node.commits import OperatorNeededError, publish_stage, update_clone, write_mesh
 from gitmesh.app.remove_node.removal import Removal
@@ -17,7 +18,6 @@ from gitmesh.app.roles.seats import with_role_keys
 from gitmesh.app.secrets.vault import recover_store
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.refusal import Code
 from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.journal import VOLATILE
@@ -55,7 +55,7 @@ def world(tmp_path: Path) -> Iterator[World]:
     world = World.begin(tmp_path, int(time.time()), (OLD, NEW))
     for name in ("athens/gitea", "sparta/postgres"):
         (world.mesh / f"assignments/{name}.yaml").unlink()
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.write("modules/notes/module.yaml", NOTES)
     world.write("modules/page/module.yaml", PAGE)
     world.write(f"assignments/{OLD}/notes.yaml", "{}\n")

@@ -9,12 +9,12 @@ from io import BytesIO
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.demo.postgres import PostgresServer, find_postgres
 from gitmesh.app.errors import CommandError
 from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.host.adapters.base import RejectedError
@@ -106,7 +106,7 @@ def site(request, tmp_path, monkeypatch):
     for name in ("PATH", "CONTAINERS"):
         monkeypatch.setenv(name, environment[name])
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     for path, text in {**FILES, "modules/notes/module.yaml": MODULE}.items():
         world.write(path.replace("athens", node), text)
     endpoints = {"athens": ("127.0.0.7", free_port()), node: (ADDRESS, free_port())}
@@ -176,7 +176,7 @@ def test_key_arrives_with_the_data_and_a_revert_takes_it_away(notes, monkeypatch
     files = {str(number): os.urandom(600_000) for number in range(4)}
     for name, content in files.items():
         note(world).with_name(name).write_bytes(content)
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.write("assignments/sparta/notes-staging.yaml", STAGING)
     settle(world)
     own, production = secret(world, f"{staging}.key"), secret(world, f"{APP}.key")
@@ -246,7 +246,7 @@ def test_copy_shows_progress_and_fails_without_its_source(notes, monkeypatch):  
     world = notes
     for number in range(8):
         note(world).with_name(str(number)).write_bytes(os.urandom(1000))
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.write("assignments/sparta/notes-staging.yaml", STAGING)
     settle(world)
     monkeypatch.setattr(point_source, "BATCH_BYTES", 1000)

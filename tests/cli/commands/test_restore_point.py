@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.backup.select_point import select_point
 from gitmesh.app.edits.save_edits import save_edit
 from gitmesh.app.errors import UsageError
@@ -16,7 +17,6 @@ from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import DAY, Point
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.vault.local_reveal import value_in_use
@@ -164,7 +164,7 @@ def test_restore_resets_an_overridden_image_in_the_assignment(saved: World) -> N
         "assignments/athens/notes.yaml",
         open_mesh(saved.mesh).mesh.modules["notes"].containers,
     )
-    saved.edit("mesh.yaml", ["gitmesh"], V0_4)
+    saved.edit("mesh.yaml", ["gitmesh"], __version__)
     saved.edit(file, ["images", container], f"1.1@sha256:{'b' * 64}")
     deploy(saved)
     saved.round()

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.app.images.check import check_images
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import image_check
@@ -41,7 +42,7 @@ def test_findings_are_shown_until_the_image_changes(tmp_path):
     with serving(tmp_path) as registry:
         registry.push("library/postgres:17.90")
         registry.push("library/postgres:18.1")
-        world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+        world.edit("mesh.yaml", ["gitmesh"], __version__)
         world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
         world.edit("mesh.yaml", ["check-images"], True)
         deploy(world)
