@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock, PropertyMock
 
@@ -12,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
 from gitmesh.app.nodes.retirement import retire_node
@@ -28,7 +30,6 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.cli.main import cli
-from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.repo.git.transport import Access
@@ -48,7 +49,7 @@ def world(tmp_path: Path) -> World:
     world = World.begin(tmp_path)
     for name in ("athens/gitea", "delphi/caddy"):
         (world.mesh / f"assignments/{name}.yaml").unlink()
-    world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
     world.commit_push()
     world.edit(f"nodes/{OLD}.yaml", ["successor"], NEW)
     assert deploys(world)
@@ -169,6 +170,23 @@ def test_vault_is_restored_once_if_its_move_was_deployed_first(
         command(world)._start_roles()
         world.pull(NEW, world.pass_time(60))
     assert len(restored) == 1 and read_vault_status(root)[1].backup.seq
+
+
+@pytest.mark.parametrize(
+    ("output", "is_deployed"),
+    [
+        ('Welcome\n{"held":null}\n', True),
+        ('{"rollout": {"held": null}, "held": "an operator must approve"}', False),
+        ('"held": null', False),
+        ("", False),
+    ],
+)
+def test_new_controller_must_report_that_it_holds_nothing(output, is_deployed, monkeypatch):
+    monkeypatch.setattr(role_move, "route_in", lambda _, node: node)
+    monkeypatch.setattr(ShellStep, "run", lambda _: output)
+    move = role_move.RoleMove(Mock(new=NEW, roles=[role_move.CONTROLLER]), Mock(), None, Mock())
+    with nullcontext() if is_deployed else pytest.raises(CommandError):
+        move.take_over()
 
 
 def test_cancellation_fails_while_the_services_are_down(world: World) -> None:
