@@ -18,7 +18,7 @@ from tests.cli.commands.test_rollback import changed_since, deploy, replace_text
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.images.local_registry import serving
-from tests.world import World
+from tests.world import World, git
 
 pytestmark = pytest.mark.real
 SHOP, STAGING = "assignments/athens/shop.yaml", "assignments/athens/staging.yaml"
@@ -215,3 +215,17 @@ def test_a_catalogue_update_names_the_overrides_that_it_misses(world, monkeypatc
     image(world, "set shop 1.2")
     catalogues.evaluate_change(before, open_mesh(world.mesh), ())
     assert ["staging@athens" in each for each in warnings] == [True]
+
+
+def test_subjects_name_the_service_and_its_version(world):
+    def subject():
+        assert gitmesh("sync", "--commit", "--wait=0", "--repo", world.mesh).exit_code != 3
+        world.deploy(world.pass_time(60))
+        return git(world.bare, "log", "-1", "--format=%s", "main")
+
+    image(world, "set staging 1.1")
+    assert subject() == "Release staging 1.1"
+    image(world, "set shop 1.2")
+    assert subject() == "Release shop 1.2"
+    roll_back(world, "shop --yes")
+    assert subject() == "Roll back to shop 1.0"

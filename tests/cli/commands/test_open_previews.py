@@ -106,3 +106,11 @@ def test_recovery_restarts_previews_without_awaiting_them(mesh, monkeypatch):
     recovery = Mock(folder=mesh, plan=Mock(services=services, done=[]), _open=lambda: checkout)
     stages.MeshRecovery.run(recovery, 1, Mock())
     assert {PREVIEW, "postgres@athens"} & {*wait.call_args.args[1]} == {"postgres@athens"}
+
+
+def test_subjects_tell_opening_from_closing(mesh, monkeypatch):
+    monkeypatch.setattr("gitmesh.app.services.previews.pin_preview_images", lambda *_: {"web": PIN})
+    monkeypatch.setattr("gitmesh.cli.edit_command.remember_edit", remember := Mock())
+    run(mesh, "gitmesh preview stage 3 v2 && gitmesh preview stage 1 --close")
+    subjects = [each.args[2] for each in remember.call_args_list]
+    assert subjects == ["Open the preview stage-pr-3 with v2", "Close the preview stage-pr-1"]
