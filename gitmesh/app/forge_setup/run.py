@@ -142,13 +142,12 @@ class _Setup(Struct):
         old = None if is_home else source
         base = self._update_clone(source, ci)
         before, controller = self._check_mesh(old)
-        moved_to = self._check_repositories(before, old, ci)
+        moved_to = self._check_repositories(base, before, old, ci)
 
         origin, mailbox = _url(self.origin), _url(self.mailbox)
         changes = {} if moved_to else setup_changes(before, self.origin, origin, mailbox, ci)
         after = before.with_files({path: changes[path] for path in changes.keys() & before.files.keys()})
         change = MeshChange(COMMIT_TITLE, changes)
-        require_separable(base, change)
         self._apply(plan_access(self.origin, self.mailbox))
         if "mesh.yaml" in changes and not self.options.dry_run:
             check_deploy_keys(self.origin)
@@ -239,7 +238,7 @@ class _Setup(Struct):
             return True
         return source is not None and self.history.is_deployed_by_ci(source, int(time.time()))
 
-    def _check_repositories(self, checkout: Checkout, old: str | None, ci: CiFiles) -> str | None:
+    def _check_repositories(self, base: Base, checkout: Checkout, old: str | None, ci: CiFiles) -> str | None:
         """Create missing repositories and refuse foreign content. Return where `old` has moved, if it has."""
         moved_to, mesh = old and self.history.moved_to(old), checkout.mesh
         if moved_to and moved_to != _url(self.origin):
@@ -248,7 +247,8 @@ class _Setup(Struct):
             )
         planned = list(plan_repositories(self.origin, self.mailbox))
         if not moved_to:  # refuse uncommitted edits before anything is created
-            setup_changes(checkout, self.origin, _url(self.origin), _url(self.mailbox), ci)
+            changes = setup_changes(checkout, self.origin, _url(self.origin), _url(self.mailbox), ci)
+            require_separable(base, MeshChange(COMMIT_TITLE, changes))
         if self.options.ssh_key:
             self._apply(plan_user_key(self.origin, read_public_key(self.options.ssh_key)))
         has_mesh = False

@@ -10,6 +10,7 @@ from gitmesh.app.edits.restore_request import copy_images
 from gitmesh.app.images import promotion
 from gitmesh.app.images.updates import running_images
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import tag_of
@@ -217,9 +218,12 @@ def test_a_catalogue_update_names_the_overrides_that_it_misses(world, monkeypatc
     assert ["staging@athens" in each for each in warnings] == [True]
 
 
-def test_subjects_name_the_service_and_its_version(world):
+def test_subjects_name_the_service_and_its_version(world, monkeypatch):
+    monkeypatch.setattr("gitmesh.cli.output.sync.sync_with_progress", lambda *_: SyncOutput("", {}, 0))
+
     def subject():
-        assert gitmesh("sync", "--commit", "--wait=0", "--repo", world.mesh).exit_code != 3
+        done = gitmesh("sync", "--commit", "--repo", world.mesh)
+        assert done.exit_code == 0, done.output
         world.deploy(world.pass_time(60))
         return git(world.bare, "log", "-1", "--format=%s", "main")
 
