@@ -7,6 +7,7 @@ import json
 import re
 import sys
 from contextlib import nullcontext, redirect_stdout
+from functools import partial
 from io import StringIO
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any
@@ -17,8 +18,8 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.save_edits import WriteLog, recording_writes
 from gitmesh.app.errors import CommandError
-from gitmesh.app.publish.last_edit import redoing, remember_edit, uncommitted_edit
-from gitmesh.app.publish.titles import abbreviate
+from gitmesh.app.publish.last_edit import is_last_edit, redoing, remember_edit, uncommitted_edit
+from gitmesh.app.publish.titles import describe_files
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.options import Command
@@ -104,11 +105,12 @@ class EditCommand(Struct, frozen=True):
 
         # The earlier result is not reused, because a secret on standard input or main may have changed.
         with redoing(clone, repeated) if repeated else nullcontext():
-            base = prepare_clone(clone, pull_request=pr)
+            base = prepare_clone(clone, partial(is_last_edit, self._digest()), pull_request=pr)
             other_work = clone.uncommitted() - {self.node_file}
             log, document = self._run_capturing_json()
         check_separable(clone, log, other_work)
-        return base, MeshChange(_commit_title(log), log.after), document
+        title = clone.subject(base.commit) if base.unfinished.paths and not log.after else _commit_title(log)
+        return base, MeshChange(title, log.after), document
 
     def _run_capturing_json(self) -> tuple[WriteLog, dict[str, Any]]:
         """Hold back JSON output, so that the outcome becomes part of the same document."""
@@ -129,27 +131,24 @@ class EditCommand(Struct, frozen=True):
 
     def _publish(self, base: Base, change: MeshChange, *, sync: bool) -> PushedBranch | None:
         from gitmesh.app.publish.commit_check import CommitRefusedError
-        from gitmesh.app.publish.publisher import discard_own_files, publish
+        from gitmesh.app.publish.publisher import publish
         from gitmesh.app.publish.scratch import CompetingEditError
 
         # A branch may already have the edit, which then still awaits its merge.
-        if not change.files and not (sync and base.clone.unpushed()):
+        if not (change.files or base.unfinished.paths or (sync and base.clone.unpushed())):
             click.echo("no files changed, so nothing was pushed", err=True)
             return None
-        can_undo = change.files and not self.node_file
         try:
             proposal = publish(base, change)
         except CommitRefusedError as error:
             effect = "nothing was pushed"
-            if can_undo:
-                discard_own_files(base.clone, change)
+            if self._undo(base.clone, change):
                 option = "--sync" if sync else "--pr"
                 effect = f"the edit was undone; to combine it with other edits, omit {option}"
             exit_refused(error.checked.refusals, error.checked.checkout.files, self.form, effect)
         except CompetingEditError as error:
-            if not can_undo:
+            if not self._undo(base.clone, change):
                 raise
-            discard_own_files(base.clone, change)
             advice = (
                 "your edit was undone; review that change, then run the command again if you still need it"
             )
@@ -157,6 +156,15 @@ class EditCommand(Struct, frozen=True):
         if proposal is None:
             click.echo(f"committed and pushed: {change.title}", err=True)
         return proposal
+
+    def _undo(self, clone: OperatorClone, change: MeshChange) -> bool:
+        """Undo the edit if possible, and return whether all of it is gone."""
+        from gitmesh.app.publish.publisher import discard_own_files
+
+        if self.node_file or not change.files:
+            return False
+        discard_own_files(clone, change)
+        return clone.uncommitted().isdisjoint(change.files)
 
     def _digest(self) -> str:
         """Identify the command line as 0.4.0 did, so that its uncommitted edit can be repeated."""
@@ -180,7 +188,7 @@ def _commit_title(log: WriteLog) -> str:
         and each.name not in (*_INCIDENTAL_OPTIONS, "sync", "pr")
     ]
     title = " ".join((action.capitalize(), *names, *flags))
-    return title if names else f"{title} in {abbreviate(sorted(log.after))}"
+    return title if names else f"{title} in {describe_files(log.after)}"
 
 
 def _command_name() -> str:

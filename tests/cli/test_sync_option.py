@@ -132,7 +132,7 @@ def test_a_file_with_other_changes_needs_sync_commit(clone: Path) -> None:
     run("set gitea@athens workers 5 --sync", 1)
     assert not pushed(clone)
     run(fix.removeprefix("gitmesh "))
-    assert pushed(clone) == [f"Update {GITEA}", GITEA]
+    assert pushed(clone) == ["Update gitea@athens", GITEA]
 
 
 def test_a_plaintext_password_is_pushed_only_in_the_operators_own_commit(clone: Path) -> None:
@@ -196,6 +196,41 @@ def test_the_loser_of_a_race_for_one_key_is_undone(clone: Path, position: str) -
     assert not git(clone, "status", "-s") and "workers: 2" in git(clone, "show", f"origin/main:{GITEA}")
     run(f"{SET} --sync")
     assert "workers: 4" in git(clone, "show", f"origin/main:{GITEA}")
+
+
+def test_adjacent_keys_of_two_operators_are_merged(clone: Path) -> None:
+    overtake_next_push(clone, GITEA, f"{FILES[GITEA]}  title: Code\n")
+    run(f"{SET} --sync")
+    assert git(clone, "show", f"origin/main:{GITEA}") == f"{FILES[GITEA]}  title: Code\n  workers: 4"
+    assert git(clone, "status", "-sb") == "## main...origin/main"
+
+
+def test_sync_commit_merges_an_earlier_push_to_the_same_file(clone: Path) -> None:
+    teammate = clone.with_name("teammate")
+    (teammate / GITEA).write_text(f"# theirs\n{FILES[GITEA]}")
+    commit(teammate)
+    git(teammate, "push", "-q", "../origin", "main")
+    run(SET)
+    run("sync --commit")
+    assert (clone / GITEA).read_text() == f"# theirs\n{FILES[GITEA]}  workers: 4\n"
+    assert git(clone, "status", "-sb") == "## main...origin/main"
+
+
+def test_the_commit_of_a_killed_earlier_release_is_pushed(clone: Path) -> None:
+    run(SET)
+    commit(clone)
+    run("set gitea@athens title Code --sync", 1)
+    run(f"{SET} --sync")
+    assert GITEA in pushed(clone)
+
+
+def test_a_command_can_be_repeated_with_converted_line_endings(clone: Path) -> None:
+    git(clone, "config", "core.autocrlf", "true")
+    (clone / GITEA).unlink()
+    git(clone, "restore", GITEA)
+    run(SET)
+    run(f"{SET} --sync")
+    assert GITEA in pushed(clone) and not git(clone, "status", "-s")
 
 
 def test_sync_commit_keeps_work_that_loses_a_race(clone: Path) -> None:

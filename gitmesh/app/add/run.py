@@ -129,8 +129,8 @@ def mark_password_shown(request: AddRequest, added: AddResult) -> None:
 
 def _unshown_password_marker(request: AddRequest, node: str) -> Path:
     """Return the path of a marker that exists from the confirmation until the first password is shown."""
-    common = OperatorClone(request.folder).git("rev-parse", "--path-format=absolute", "--git-common-dir")
-    return Path(common) / f"gitmesh-unshown-{request.name}@{node}"
+    common = OperatorClone(request.folder).git_path("--git-common-dir")
+    return common / f"gitmesh-unshown-{request.name}@{node}"
 
 
 def _update_clone(request: AddRequest, listener: AddListener) -> Base:
@@ -152,7 +152,8 @@ def _find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult
     for branch, change in proposed_changes(base.clone).items():
         node = added_node(change, name)
         is_requested = node == request.node or not (request.node or head.assignments_of(name))
-        if node and is_requested and f"{name}@{node}" not in head.mesh.assignments:
+        is_missing = f"{name}@{node}" not in head.mesh.assignments
+        if node and is_requested and is_missing and adds_only(change, name):
             proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
             resolution, refused = change.after.resolve()
             wired = [] if refused else list(connections(resolution, f"{name}@{node}"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from time import monotonic
 
@@ -34,9 +34,7 @@ from gitmesh.repo.yaml.edit import drop, put_in_block
 from gitmesh.report.status import MeshStatus
 from gitmesh.trust.sops_rules import RULES
 
-_OWN_KEYS = tuple(
-    f"backup.{key}" for key in ("url", "host-key", "s3-region", "s3-lookup", "schedule", "append-only")
-)
+_STORAGE_KEYS = ("url", "host-key", "s3-region", "s3-lookup")
 _BLOCKS_BACKUPS = (
     *(Reason.AWAITS_PULL, Reason.NODE_UNREPORTED, Reason.NODE_SILENT, Reason.NODE_LEFT),
     *(Reason.NODE_PAUSED, Reason.DEPLOY_REFUSED, Reason.EXPIRED),
@@ -59,7 +57,7 @@ class EnableRequest(Struct, frozen=True, kw_only=True):
 def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     """Commit changed settings and push them, or open a pull request. Return the remaining commands."""
     clone = OperatorClone(request.folder)
-    base = prepare_clone(clone, _configures_backups, pull_request=True)
+    base = prepare_clone(clone, partial(_configures_backups, request), pull_request=True)
     if has_uncommitted(request.folder, "mesh.yaml"):
         raise CommandError("mesh.yaml has uncommitted changes\ncommit or discard them first")
     checkout = open_mesh(request.folder, base.commit)
@@ -70,12 +68,15 @@ def commit_settings(request: EnableRequest, ask: AskSecret | None) -> list[str]:
     return ["git switch main  # once the pull request is merged"]
 
 
-def _configures_backups(change: CommittedChange) -> bool:
-    """Return whether the change has only what this command writes."""
-    others = change.paths - {f"handed/{CREDENTIAL}.yaml", RULES, "mesh.yaml"}
-    if "mesh.yaml" in change.paths:
-        return not others and change.edits_only("mesh.yaml", _OWN_KEYS)
-    return not others and f"handed/{CREDENTIAL}.yaml" in change.paths
+def _configures_backups(request: EnableRequest, change: CommittedChange) -> bool:
+    """Return whether the change has only a credential with its storage, or the requested settings."""
+    credential = f"handed/{CREDENTIAL}.yaml"
+    if change.paths - {credential, RULES, "mesh.yaml"}:
+        return False
+    if "mesh.yaml" not in change.paths:
+        return credential in change.paths
+    keys = [*request.settings, *(_STORAGE_KEYS if credential in change.paths else ())]
+    return change.edits_only("mesh.yaml", [f"backup.{key}" for key in keys])
 
 
 def _changed_files(

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
 from gitmesh.app.publish.committed_change import CommittedChange, Recogniser
 from gitmesh.app.publish.scratch import CompetingEditError, Scratch, temporary_worktree
+from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.app.workspace.mesh_forge import MOVE_TO_BRANCH, reviewed_forge
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.app.workspace.origin import moved_origin_error
+from gitmesh.report.safe import safe
 from gitmesh.trust.documents import MOVED_REF
 
 
@@ -56,7 +61,8 @@ def prepare_clone(
 
     clone.fetch()
     if branch == "main":
-        clone.fast_forward("origin/main")
+        with suppress(CommandError):  # the publisher merges edits of files that origin has changed too
+            clone.fast_forward("origin/main")
     elif _is_squashed(clone):
         raise CommandError(f"the branch {branch} is already merged; nothing was written", "git switch main")
     elif not pull_request:
@@ -83,6 +89,7 @@ def update_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
     others = [each for each in unpushed if not (is_own and is_own(CommittedChange(clone, f"{each}^", each)))]
     if others:
         raise unrelated_commits_error(clone, others)
+    warn(safe(f"continuing with the unpushed commit of an earlier run: {clone.subject(head)}"))
     if not clone.is_ancestor(main, head):
         head = _rebase_unfinished(clone, head, main)
     return Base(clone, "main", head, main)
@@ -90,7 +97,8 @@ def update_main(clone: OperatorClone, is_own: Recogniser | None = None) -> Base:
 
 def unrelated_commits_error(clone: OperatorClone, commits: list[str]) -> CommandError:
     listed = "".join(f"\n  {clone.subject(each)}" for each in commits)
-    fix = MOVE_TO_BRANCH if reviewed_forge(clone.folder) else "git push"
+    push = "git push" if clone.is_ancestor("origin/main", "HEAD") else f"{REBASE} && git push"
+    fix = MOVE_TO_BRANCH if reviewed_forge(clone.folder) else push
     return CommandError(f"main has unrelated commits that are not pushed yet:{listed}", fix)
 
 

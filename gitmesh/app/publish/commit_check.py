@@ -14,6 +14,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.repo.yaml.document import read
 
+_OMIT = Fix("first run the command again without this value, so that the service is assigned")
 _OVERRIDE = Fix(f"if it is not a secret, edit the file, commit it with git, and run `{COMMIT_AND_SYNC}`")
 
 
@@ -59,7 +60,11 @@ def _introduced_passwords(change: CommittedChange, after: Checkout) -> tuple[Ref
     for warning in found:
         setting = _setting_at(warning.at, after.files[warning.at.file])
         if setting not in known and not _was_committed(change, warning.at, setting):
-            introduced.append(replace(warning, answers=(*warning.answers, _OVERRIDE)))
+            is_new_service = (
+                warning.at.file.startswith("assignments/") and warning.at.file not in before.files
+            )
+            first = (_OMIT,) if is_new_service else ()
+            introduced.append(replace(warning, answers=(*first, *warning.answers, _OVERRIDE)))
     return tuple(introduced)
 
 

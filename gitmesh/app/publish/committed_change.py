@@ -10,9 +10,9 @@ from functools import cached_property
 
 from msgspec import Struct
 
+from gitmesh.app.publish.key_merge import edited_keys
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
-from gitmesh.repo.yaml.document import read
 
 
 class CommittedChange(Struct, frozen=True, dict=True):
@@ -36,24 +36,10 @@ class CommittedChange(Struct, frozen=True, dict=True):
 
     def edits_only(self, path: str, keys: Collection[str]) -> bool:
         """Return whether the YAML file `path` has new values, and only at or below the dotted `keys`."""
-        old, new = (read(path, each.files.get(path, b""))[0] for each in (self.before, self.after))
-        edited = _edited_keys(old, new)
-        allowed = tuple(f"{key}." for key in keys)
-        return bool(edited) and all(each.startswith(allowed) for each in edited)
+        edits = edited_keys(self.before.files.get(path, b""), self.after.files.get(path, b""))
+        allowed = [tuple(key.split(".")) for key in keys]
+        return bool(edits) and all(any(edit[: len(each)] == each for each in allowed) for edit in edits)
 
 
 Recogniser = Callable[[CommittedChange], bool]
 """A function that returns whether a change contains the command's work and nothing else."""
-
-
-def _edited_keys(old: object, new: object, prefix: str = "") -> list[str]:
-    """Return the keys whose values differ, such as `backup.url.`. A missing map counts as empty."""
-    if old == new:
-        return []
-    old_map, new_map = ({} if each is None else each for each in (old, new))
-    if not (isinstance(old_map, dict) and isinstance(new_map, dict)):
-        return [prefix]
-    edited = []
-    for key in old_map.keys() | new_map.keys():
-        edited += _edited_keys(old_map.get(key), new_map.get(key), f"{prefix}{key}.")
-    return edited

@@ -12,6 +12,7 @@ from gitmesh.app.publish.base import prepare_clone
 from gitmesh.app.publish.last_edit import uncommitted_edit
 from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.publish.titles import describe_files
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
@@ -47,10 +48,11 @@ def publish_all_changes(clone: OperatorClone) -> tuple[list[str], PushedBranch |
     if last and paths == sorted(last.after):
         title = last.title
     elif paths:
-        title = f"Update {paths[0]}" + (f" and {len(paths) - 1} more" if paths[1:] else "")
+        title = f"Update {describe_files(paths)}"
     elif clone.unpushed():
         title = clone.subject(base.commit)
     else:
+        clone.fast_forward("origin/main")
         return [], None
     committed = clone.changed_paths("origin/main...HEAD")
     proposal = publish(base, MeshChange(title, files_on_disk(clone.folder, paths)))

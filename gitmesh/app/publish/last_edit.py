@@ -11,6 +11,7 @@ import msgspec
 
 from gitmesh import fsops
 from gitmesh.app.edits.save_edits import Changes, WriteLog, write_changes
+from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone
@@ -36,17 +37,21 @@ def remember_edit(log: WriteLog, command: str, title: str) -> None:
 
 def uncommitted_edit(folder: Path, draft: str = "") -> LastEdit | None:
     """Return the last edit, if its files have no other changes. Only `draft` may have earlier ones."""
-    if (file := _edit_file(folder)) is None:
-        return None
-    try:
-        edit = msgspec.json.decode(file.read_bytes(), type=LastEdit)
-    except (OSError, msgspec.DecodeError):
+    if (edit := _read_last_edit(folder)) is None:
         return None
     committed, current = open_tree(folder, "HEAD").files, open_tree(folder).files
     if _matches(edit.after, committed):
         return None
     before = {path: digest for path, digest in edit.before.items() if path != draft}
     return edit if _matches(before, committed) and _matches(edit.after, current) else None
+
+
+def is_last_edit(command: str, change: CommittedChange) -> bool:
+    """Return whether a commit has exactly the last edit of `command`. A killed 0.4.0 left such a commit."""
+    edit = _read_last_edit(change.clone.folder)
+    if edit is None or edit.command != command or change.paths != edit.after.keys():
+        return False
+    return _matches(edit.after, change.after.files)
 
 
 @contextmanager
@@ -63,13 +68,26 @@ def redoing(clone: OperatorClone, edit: LastEdit) -> Iterator[None]:
         raise
 
 
+def _read_last_edit(folder: Path) -> LastEdit | None:
+    if (file := _edit_file(folder)) is None:
+        return None
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=LastEdit)
+    except (OSError, msgspec.DecodeError):
+        return None
+
+
 def _edit_file(folder: Path) -> Path | None:
     git_folder = git_output(folder, "rev-parse", "--absolute-git-dir")
     return Path(git_folder, "gitmesh-last-edit") if git_folder else None
 
 
 def _digests(files: Changes) -> dict[str, str]:
-    return {path: "" if blob is None else hashlib.sha256(blob).hexdigest() for path, blob in files.items()}
+    return {path: "" if blob is None else _digest(blob) for path, blob in files.items()}
+
+
+def _digest(blob: bytes) -> str:
+    return hashlib.sha256(blob.replace(b"\r\n", b"\n")).hexdigest()  # git may convert line endings
 
 
 def _matches(digests: Mapping[str, str], files: Mapping[str, bytes]) -> bool:

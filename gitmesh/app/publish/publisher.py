@@ -7,7 +7,7 @@ failure or Ctrl-C, the operator's files, index and branches are therefore as the
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection
 from pathlib import Path
 
 from msgspec import Struct
@@ -22,6 +22,8 @@ from gitmesh.app.publish.scratch import Scratch, temporary_worktree
 from gitmesh.app.workspace.checkout import open_settings
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
+from gitmesh.fsops import RootDir
+from gitmesh.repo.git.approved_commit import fetch_deployed
 
 _PUSH_ATTEMPTS = 5
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
@@ -108,11 +110,13 @@ def discard_own_files(clone: OperatorClone, change: MeshChange) -> None:
     clone.discard([path for path in uncommitted if _is_own_file(clone, path, change)])
 
 
-def files_on_disk(folder: Path, paths: Iterable[str]) -> dict[str, bytes | None]:
-    """Return the working tree's versions of `paths`."""
-    return {
-        path: (folder / path).read_bytes() if (folder / path).is_file() else None for path in sorted(paths)
-    }
+def files_on_disk(folder: Path, paths: Collection[str]) -> dict[str, bytes | None]:
+    """Return the working tree's versions of `paths`. Raise CommandError for a symbolic link."""
+    for path in paths:
+        if (folder / path).is_symlink():
+            raise CommandError(f"{path} is a symbolic link; nothing was pushed", "gitmesh check")
+    with RootDir(folder) as root:
+        return {path: root.read_if_there(path) for path in sorted(paths)}
 
 
 def _is_own_file(clone: OperatorClone, path: str, change: MeshChange) -> bool:
@@ -129,7 +133,7 @@ def _with_unix_newlines(content: bytes | None) -> bytes | None:
 def _push_with_retries(base: Base, scratch: Scratch, change: MeshChange) -> tuple[str, str | None]:
     """Check and push the commit, again after each competing push. Return like `_push_or_propose`."""
     clone, upstream = base.clone, f"refs/remotes/origin/{base.branch}"
-    open_settings(clone.folder).fetched()  # the check needs the current record
+    fetch_deployed(clone.folder, open_settings(clone.folder).mesh.branch)  # for the check's record
     attempts_left = _PUSH_ATTEMPTS
     while True:
         attempts_left -= 1
@@ -162,7 +166,9 @@ def _push_or_propose(base: Base, commit: str, change: MeshChange) -> tuple[str, 
 
     branch = name_proposal(clone, commit, change.title)
     # A branch of that name has the same change, and possibly later corrections.
-    existing = git_output(clone.folder, "rev-parse", "--verify", f"refs/remotes/origin/{branch}")
+    tracking = f"refs/remotes/origin/{branch}"
+    fetched = clone.run_git("fetch", "--quiet", "origin", f"+refs/heads/{branch}:{tracking}")
+    existing = None if fetched.returncode else clone.git("rev-parse", tracking)
     link = None if existing else _push(clone, commit, branch)
     if not git_output(clone.folder, "branch", "--list", branch):
         clone.git("branch", "--no-track", branch, existing or commit)

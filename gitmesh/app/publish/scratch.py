@@ -18,7 +18,9 @@ from gitmesh import fsops
 from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.publish.key_merge import merge_keys
 from gitmesh.app.workspace.behind_main import REBASE
+from gitmesh.app.workspace.local_git import committed_bytes
 from gitmesh.app.workspace.operator_clone import OperatorClone, format_git_output
 from gitmesh.repo.yaml.document import read
 
@@ -54,14 +56,14 @@ class Scratch(Struct):
                     root.remove(path)
                 else:
                     root.write(path, content, _mode_of(self.clone.folder / path))
-        # The clone's ignore rules are checked there, because they may have uncommitted changes.
-        self.worktree.git("add", "--all", "--force")
+        self.worktree.git("update-index", "--add", "--remove", "--", *files)
         if not self.worktree.changed_paths("--staged"):
             return
         # A relative `core.hooksPath` may name a folder that git does not track.
-        hooks = self.clone.git("rev-parse", "--path-format=absolute", "--git-path", "hooks")
+        hooks = self.clone.git_path("--git-path", "hooks")
         settings = ("-c", f"core.hooksPath={hooks}", *self._fallback_identity())
-        self.worktree.git(*settings, "commit", "--quiet", f"--message={title}", failed="`git commit` failed")
+        failed = "`git commit` failed in a temporary worktree, which has none of your untracked files"
+        self.worktree.git(*settings, "commit", "--quiet", f"--message={title}", failed=failed)
 
     def follow(self, upstream: str) -> None:
         """Put the command's commits on top of the commit `upstream`. Raises `CompetingEditError`."""
@@ -83,6 +85,9 @@ class Scratch(Struct):
         )
         settings = (*_WITHOUT_HOOKS, *_PLAIN_REBASE, *self._fallback_identity())
         rebased = self.worktree.run_git(*settings, "rebase", "--quiet", "--onto", upstream, self.start)
+        if rebased.returncode and self._merge_conflicts_by_key():
+            self.worktree.git("add", "--", *self.worktree.changed_paths("--diff-filter=U"))
+            rebased = self.worktree.run_git(*settings, "rebase", "--continue")
         if rebased.returncode:
             conflicts = self.worktree.changed_paths("--diff-filter=U")
         else:  # git merges without a conflict if both sides add the same key on different lines
@@ -91,6 +96,22 @@ class Scratch(Struct):
             raise self._competing_edit_error(upstream, sorted(conflicts))
         if rebased.returncode:
             raise CommandError(f"`git rebase` failed:\n{format_git_output(rebased)}")
+
+    def _merge_conflicts_by_key(self) -> bool:
+        """Rewrite the conflicting files if no key was edited on both sides, and return whether it did."""
+        folder, merged = self.worktree.folder, {}
+        for path in self.worktree.changed_paths("--diff-filter=U"):
+            # During a rebase, stage 2 is upstream's version and stage 3 is ours.
+            base, theirs, ours = (committed_bytes(folder, f":{stage}", path) for stage in "123")
+            if base is None or ours is None or theirs is None or not path.endswith(".yaml"):
+                return False
+            if (content := merge_keys(base, ours, theirs)) is None:
+                return False
+            merged[path] = content
+        with fsops.RootDir(folder) as root:
+            for path, content in merged.items():
+                root.write(path, content)
+        return bool(merged)
 
     def _competing_edit_error(self, upstream: str, paths: list[str]) -> CompetingEditError:
         listing = ("log", "--no-show-signature", "--format=  %h %s (%an)", f"{self.start}..{upstream}")
@@ -114,7 +135,7 @@ class Scratch(Struct):
 @contextmanager
 def temporary_worktree(clone: OperatorClone, commit: str, name: str = "publish") -> Iterator[OperatorClone]:
     """Check out `commit` inside the clone's git directory. Commands that use one `name` take turns."""
-    home = Path(clone.git("rev-parse", "--path-format=absolute", "--git-common-dir"), "gitmesh", name)
+    home = clone.git_path("--git-common-dir") / "gitmesh" / name
     folder = home / "worktree"
     home.mkdir(parents=True, exist_ok=True)
     with fsops.exclusive_lock(home, announce_lock_wait):

@@ -1,8 +1,8 @@
-"""Describe a change of images in a commit subject."""
+"""Describe a change in a commit subject."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from gitmesh.core.model.image_overrides import effective_pins
 from gitmesh.core.model.mesh import Assignment, Mesh
@@ -21,6 +21,20 @@ def describe_new_images(before: Mesh, after: Mesh) -> str:
         if tags:
             releases.append(f"{assignment.module} {tags[0]}")
     return abbreviate(list(dict.fromkeys(releases)))
+
+
+def describe_files(paths: Iterable[str]) -> str:
+    """Return the services and modules that the files define, and the paths of other files."""
+    names = []
+    for path in sorted(paths):
+        match path.removesuffix(".yaml").split("/"):
+            case ["assignments", node, service]:
+                names.append(f"{service}@{node}")
+            case ["modules", module, *_]:
+                names.append(f"the module {module}")
+            case _:
+                names.append(path)
+    return abbreviate(list(dict.fromkeys(names)))
 
 
 def abbreviate(items: Sequence[str]) -> str:

@@ -18,6 +18,7 @@ from gitmesh.app.log import warn
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.publisher import MeshChange, publish
+from gitmesh.app.publish.pull_requests import ensure_pull_request, proposed_changes
 from gitmesh.app.recover.commits import (
     key_changes,
     replaces_keys,
@@ -51,6 +52,7 @@ from gitmesh.host.node.installation import CONTROLLER_KEY, SSH_FILES
 from gitmesh.trust.documents import Root
 
 _TITLE = "Recover the mesh: "
+_MERGE_FIRST = "main is protected, so merge this change first"
 
 
 class MeshRecovery(Struct, frozen=True):
@@ -170,10 +172,18 @@ class MeshRecovery(Struct, frozen=True):
         base = update_main(clone, partial(replaces_keys, plan=plan))
         committed, written = open_mesh(self.folder, base.commit), self._open()
         if not self._has_new_keys(written):  # they left the clone with their pull request
-            missing = "the new keys are not in this clone\nmerge their pull request, or unstash them"
-            raise CommandError(plan.proposal or missing)
+            raise self._missing_keys_error(clone)
         files = {} if self._has_new_keys(committed) else key_changes(committed, written, plan)
         self._publish(base, f"replace {', '.join(plan.gone) or 'the git host'}", files)
+
+    def _missing_keys_error(self, clone: OperatorClone) -> CommandError:
+        if self.plan.proposal:
+            return CommandError(self.plan.proposal)
+        for branch, change in proposed_changes(clone).items():  # an earlier run stopped after its push
+            if replaces_keys(change, self.plan):
+                proposal = ensure_pull_request(self.folder, branch, clone.subject(change.commit))
+                return CommandError(f"{_MERGE_FIRST}\n{proposal.describe()}")
+        return CommandError("the new keys are no longer in this clone", "git stash list")
 
     def _restore_vault(self) -> None:
         plan, checkout = self.plan, self._open()
@@ -236,7 +246,7 @@ class MeshRecovery(Struct, frozen=True):
 
     def _publish(self, base: Base, subject: str, files: Changes) -> None:
         if proposal := publish(base, MeshChange(_TITLE + subject, files)):
-            self.plan.proposal = f"main is protected, so merge this change first\n{proposal.describe()}"
+            self.plan.proposal = f"{_MERGE_FIRST}\n{proposal.describe()}"
             self.plan.save(self.folder)
             raise CommandError(self.plan.proposal)
 

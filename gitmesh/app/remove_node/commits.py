@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.publish.base import Base, update_main
 from gitmesh.app.publish.committed_change import CommittedChange
-from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish
+from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch, find_proposal
 from gitmesh.app.publish.scratch import temporary_worktree
 from gitmesh.app.remove_node.removal import Removal
@@ -75,8 +75,16 @@ class StageCommits(Struct, frozen=True):
     def find_proposal(self, kind: RemovalCommit) -> PushedBranch | None:
         return find_proposal(self.clone, lambda change: self._kind_of(change) is kind)
 
-    def publish(self, kind: RemovalCommit, write: Callable[[Checkout], None]) -> None:
-        """Publish what `write` changes in a temporary copy of main, unless it already awaits a merge."""
+    def publish(
+        self,
+        kind: RemovalCommit,
+        write: Callable[[Checkout], None],
+        before_push: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Publish what `write` changes in a temporary copy of main, unless it already awaits a merge.
+
+        `before_push` is called once none of the operator's work is in the way.
+        """
         base = self.update()
         if proposal := self.find_proposal(kind):
             raise _awaits_merge(proposal)
@@ -88,6 +96,8 @@ class StageCommits(Struct, frozen=True):
         # A trust root differs each time that it is signed, so the killed run's cannot be compared.
         signed = [path for path in files if path.startswith("trust/")] if self._was_killed() else []
         change = MeshChange(f"{kind} {self.old}", files, drafts=files_on_disk(self.clone.folder, signed))
+        require_separable(base, change)
+        before_push()
         self._publish(base, change, files)
 
     def _publish(self, base: Base, change: MeshChange, paths: Collection[str]) -> None:

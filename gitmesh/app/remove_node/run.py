@@ -195,13 +195,16 @@ class NodeRemoval(Struct, kw_only=True):
         self.waits.running(removal.affected, self.old)
         self._require_dns(removal)
 
-        def write(draft: Removal) -> None:
-            self._write_retirement(draft.checkout.folder)
+        def uninstall_through_tunnel() -> None:
             if (machine := OldMachine(removal)).needs_tunnel:
                 with suppress(SshError):  # an offline node can retire too, and the last stage reports it
                     machine.uninstall(self.on_step)
 
-        self._publish(RemovalCommit.RETIREMENT, write)
+        self._commits.publish(
+            RemovalCommit.RETIREMENT,
+            lambda main: self._write_retirement(main.folder),
+            uninstall_through_tunnel,
+        )
 
     def _shut_down(self) -> None:
         removal = self._read()

@@ -15,6 +15,9 @@ from gitmesh.app.workspace.local_git import clone_origin_url
 from gitmesh.repo.git.run import without_credentials
 from gitmesh.repo.git.tree import unadded_files
 
+_REPOSITORY_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
+"""Hooks and scripts export these, and they would make git use another folder."""
+
 
 class OperatorClone(Struct, frozen=True):
     """The clone at `folder`. Its methods raise CommandError."""
@@ -31,6 +34,10 @@ class OperatorClone(Struct, frozen=True):
 
     def head(self) -> str:
         return self.git("rev-parse", "HEAD")
+
+    def git_path(self, *query: str) -> Path:
+        """Return the absolute path that `git rev-parse` reports for a query such as `--git-common-dir`."""
+        return (self.folder / self.git("rev-parse", *query)).resolve()
 
     def subject(self, commit: str) -> str:
         return self.git("log", "-1", "--no-show-signature", "--format=%s", commit, "--")
@@ -96,7 +103,11 @@ class OperatorClone(Struct, frozen=True):
         return done.stdout.strip()
 
     def run_git(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command, env = ["git", "-C", str(self.folder), *arguments], {**os.environ, "LC_ALL": "C"}
+        inherited = {name: value for name, value in os.environ.items() if name not in _REPOSITORY_VARIABLES}
+        command, env = (
+            ["git", "-C", str(self.folder), *arguments],
+            {**inherited, "LC_ALL": "C", "GIT_EDITOR": "true"},
+        )
         return subprocess.run(command, env=env, capture_output=True, errors="replace", check=False)
 
 

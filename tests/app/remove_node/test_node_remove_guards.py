@@ -361,3 +361,12 @@ def test_edits_made_during_a_wait_are_neither_pushed_nor_deleted(world, monkeypa
     edited = OperatorClone(world.mesh).uncommitted()
     assert edited == {"mesh.yaml", "modules/draft/module.yaml", "assignments/sparta/draft.yaml"}
     assert git(world.bare, "diff", "--name-only", before, "main") == "nodes/athens.yaml"
+
+
+def test_an_edit_in_the_way_is_reported_before_the_early_uninstall(world, monkeypatch) -> None:
+    monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", True)
+    monkeypatch.setattr(old_machine.OldMachine, "uninstall", uninstall := Mock())
+    world.edit("nodes/athens.yaml", ["labels"], ["mine"])
+    with pytest.raises(CommandError):
+        replace(command(world), old="athens").run()
+    uninstall.assert_not_called()

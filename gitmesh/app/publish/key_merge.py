@@ -1,0 +1,47 @@
+"""Compare and merge YAML files by key. Git merges by line, so it also rejects edits of adjacent keys."""
+
+from __future__ import annotations
+
+from gitmesh.core.model.mesh import Json
+from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import UneditableError, drop, put
+
+KeyEdits = dict[tuple[str, ...], Json]
+"""The new value at each path of keys. None removes the key."""
+
+
+def edited_keys(before: bytes, after: bytes) -> KeyEdits:
+    return _differences(read("", before)[0], read("", after)[0], ())
+
+
+def merge_keys(base: bytes, ours: bytes, theirs: bytes) -> bytes | None:
+    """Return `theirs` with our edits, or None if both edit one key or we changed more than values."""
+    edits, competing = edited_keys(base, ours), edited_keys(base, theirs)
+    for keys in edits:
+        if any(keys[: len(other)] == other[: len(keys)] for other in competing):
+            return None
+    try:
+        loses_nothing = _apply(base, edits) == ours
+        return _apply(theirs, edits) if loses_nothing else None
+    except UneditableError:
+        return None
+
+
+def _apply(blob: bytes, edits: KeyEdits) -> bytes:
+    for keys, value in edits.items():
+        blob = drop(blob, keys) if value is None else put(blob, keys, value)
+    return blob
+
+
+def _differences(old: Json, new: Json, keys: tuple[str, ...]) -> KeyEdits:
+    """A missing map counts as empty, so that two people can both add its first key."""
+    if old == new:
+        return {}
+    old_map: Json = {} if old is None else old
+    new_map: Json = {} if new is None else new
+    if not (isinstance(old_map, dict) and isinstance(new_map, dict)):
+        return {keys: new}
+    edits: KeyEdits = {}
+    for key in {**old_map, **new_map}:
+        edits |= _differences(old_map.get(key), new_map.get(key), (*keys, key))
+    return edits
