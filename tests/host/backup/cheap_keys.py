@@ -1,58 +1,73 @@
-"""Make test repositories quick to open, by encrypting their keys again with weak scrypt parameters.
+"""Create test repositories that are quick to open, because their keys have weak scrypt parameters.
 
-restic tunes scrypt to take about half a second for every command, and has no option to change that. The
-format of a key file is described in restic's design document, under "Keys, Encryption and MAC".
+restic tunes scrypt for a second in `init`, to take about half a second for every command, and has no option
+to change that. Its design document describes the files, under "Repository Format" and "Keys, Encryption and
+MAC".
 """
 
 import hashlib
 import json
-from base64 import b64decode, b64encode
+import os
+import re
+from base64 import b64encode
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from gitmesh.host.backup.restic import Repository
 
 _CHEAP_SCRYPT = {"N": 16, "r": 1, "p": 1}
+_CHUNKER_POLYNOMIAL = "3da3358b4dc173"
 
 
 def use_cheap_keys(monkeypatch, folder):
-    """Replace the key of each repository that this process creates in `folder`."""
+    """Replace `restic init` in this process for the storage `folder`, or the REST server that serves it."""
     run = Repository.run
 
-    def run_and_replace_key(repository, command, *arguments, **options):
-        output = run(repository, command, *arguments, **options)
-        if command == "init":
-            for file in sorted((folder / repository.name).glob("keys/*")):
-                _replace_key(file, repository.password.reveal())
-        return output
+    def run_or_create(repository, command, *arguments, **options):
+        url = repository.storage.url
+        if command != "init" or not (url == str(folder) or re.fullmatch(r"rest:http://[^/]+/?", url)):
+            return run(repository, command, *arguments, **options)
+        _create_repository(folder / repository.name, repository.password.reveal())
+        return b""
 
-    monkeypatch.setattr(Repository, "run", run_and_replace_key)
+    monkeypatch.setattr(Repository, "run", run_or_create)
 
 
-def _replace_key(file, password):
-    key = json.loads(file.read_bytes())
-    sealed = b64decode(key["data"])
-    nonce, ciphertext = sealed[:16], sealed[16:-16]
-    cipher_key, _, _ = _derive_keys(key, password)
-    master_key = _aes_ctr(cipher_key, nonce, ciphertext)
+def _create_repository(folder, password):
+    for name in ("data", "index", "keys", "locks", "snapshots"):
+        (folder / name).mkdir(parents=True, exist_ok=True)
+    master_key = os.urandom(64)
+    key_file = _key_file(master_key, password)
+    (folder / "keys" / hashlib.sha256(key_file).hexdigest()).write_bytes(key_file)
+    config = {"version": 2, "id": os.urandom(32).hex(), "chunker_polynomial": _CHUNKER_POLYNOMIAL}
+    (folder / "config").write_bytes(_encrypt(master_key, config))
 
-    key |= _CHEAP_SCRYPT
-    cipher_key, mac_k, mac_r = _derive_keys(key, password)
-    ciphertext = _aes_ctr(cipher_key, nonce, master_key)
+
+def _key_file(master_key, password):
+    salt = os.urandom(64)
+    n, r, p = _CHEAP_SCRYPT.values()
+    user_key = hashlib.scrypt(password, salt=salt, n=n, r=r, p=p, dklen=64)
+    cipher_key, mac_k, mac_r = map(_base64, _split(master_key))
+    sealed = _encrypt(user_key, {"encrypt": cipher_key, "mac": {"k": mac_k, "r": mac_r}})
+    key = {"kdf": "scrypt", **_CHEAP_SCRYPT, "salt": _base64(salt), "data": _base64(sealed)}
+    return json.dumps(key).encode()
+
+
+def _encrypt(key, document):
+    cipher_key, mac_k, mac_r = _split(key)
+    nonce = os.urandom(16)
+    ciphertext = _aes_ctr(cipher_key, nonce, json.dumps(document).encode())
     encrypted_nonce = _aes_ctr(mac_k, nonce, bytes(16))
-    mac = Poly1305.generate_tag(mac_r + encrypted_nonce, ciphertext)
-    key["data"] = b64encode(nonce + ciphertext + mac).decode()
-
-    content = json.dumps(key).encode()
-    file.unlink()
-    file.with_name(hashlib.sha256(content).hexdigest()).write_bytes(content)
+    return nonce + ciphertext + Poly1305.generate_tag(mac_r + encrypted_nonce, ciphertext)
 
 
-def _derive_keys(key, password):
-    derived = Scrypt(b64decode(key["salt"]), 64, key["N"], key["r"], key["p"]).derive(password)
-    return derived[:32], derived[32:48], derived[48:]
+def _split(key):
+    return key[:32], key[32:48], key[48:]
+
+
+def _base64(data):
+    return b64encode(data).decode()
 
 
 def _aes_ctr(key, nonce, data):

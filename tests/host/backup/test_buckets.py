@@ -27,6 +27,7 @@ from gitmesh.host.data.drivers.bucket import BucketTarget
 from gitmesh.host.data.drivers.bucket_archive import check_archive, list_objects
 from gitmesh.host.data.drivers.bucket_index import INDEX
 from gitmesh.trust.secret import Secret
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.seaweedfs import S3Bench
 from tests.host.servers import ADDRESS
 
@@ -96,6 +97,7 @@ class BucketSite:
 
 @pytest.fixture
 def site(request, tmp_path, monkeypatch):
+    use_cheap_keys(monkeypatch, tmp_path)
     bench, add_object = S3Bench(request), buckets.add_object
     with bench.adapter.admin_session(bench.backend) as client, RootDir(Path("/")) as root:
         site = BucketSite(bench, client, root, tmp_path)

@@ -15,6 +15,7 @@ from gitmesh.host.backup import checkpoints
 from gitmesh.host.backup.directories import SourceDirectory
 from gitmesh.host.backup.points import expire_points, fetch_point, list_points
 from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Saved
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.backup.test_live_data import contents, snapshots  # noqa: F401 - a fixture
 from tests.host.backup.test_points import created, fails, take
@@ -31,7 +32,8 @@ def _small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def store(tmp_path: Path, append_only: bool) -> Iterator[Repository]:
+def store(tmp_path: Path, append_only: bool, monkeypatch: pytest.MonkeyPatch) -> Iterator[Repository]:
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     with rest_storage(tmp_path / "storage", f"--append-only={append_only}") as storage:
         yield created(replace(storage, cache=tmp_path / "cache", append_only=append_only))
 

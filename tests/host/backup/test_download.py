@@ -22,6 +22,7 @@ from gitmesh.host.backup.batches import Extent, SnapshotEntry, divide, measure
 from gitmesh.host.backup.download import download, merge
 from gitmesh.host.backup.restic import BackupError, Repository
 from gitmesh.trust.secret import Secret
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import ADDRESS, rest_storage
 from tests.real import require
 
@@ -54,7 +55,8 @@ class Link(socketserver.ThreadingTCPServer):
 
 
 @pytest.fixture
-def linked(tmp_path: Path) -> Iterator[tuple[Repository, Link]]:
+def linked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Repository, Link]]:
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     with rest_storage(tmp_path / "storage") as storage, Link(int(storage.url.rpartition(":")[2])) as link:
         threading.Thread(target=link.serve_forever, daemon=True).start()
         url = f"rest:http://{ADDRESS}:{link.server_address[1]}"

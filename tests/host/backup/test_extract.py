@@ -20,6 +20,7 @@ from gitmesh.host.backup import bucket_reader, subtrees
 from gitmesh.host.backup.point_reader import PointReader
 from gitmesh.host.backup.restic import BackupError, BackupStorage, Repository
 from gitmesh.host.backup.saved_items import Contents, ItemKind, PathMissingError, SavedItem
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.test_buckets import KEY, BucketSite, site  # noqa: F401 - a fixture
 
 ODD = "-a [b]*\n\\é"
@@ -63,6 +64,7 @@ def test_directory_in_two_snapshots_and_a_dump(tmp_path: Path, monkeypatch: pyte
     os.utime(data / "config", (1000, 1000))
     os.link(data / "config", data / "same")
     (data / "link").symlink_to("config")
+    use_cheap_keys(monkeypatch, tmp_path)
     (repository := Repository(BackupStorage(str(tmp_path), KEY), "app", KEY)).ensure()
     snapshots = (repository.backup("--exclude=media", str(data)).id, repository.backup(f"{data}/media").id)
     dump = SavedDump(engine="postgres", image="", name="app", path=str(sql), tables=0)

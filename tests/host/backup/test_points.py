@@ -31,6 +31,7 @@ from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import verify_point
 from gitmesh.trust.secret import Secret
 from tests.host import servers as real
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import PASSWORD, rest_storage, s3_storage, sftp_storage
 from tests.real import require
 
@@ -54,7 +55,8 @@ def data(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def repository(tmp_path: Path) -> Iterator[Repository]:
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Repository]:
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     with rest_storage(tmp_path / "storage") as storage:
         yield created(replace(storage, cache=tmp_path / "cache"))
 
@@ -161,7 +163,10 @@ def test_expiry_removes_old_points_and_abandoned_attempts(repository: Repository
 
 
 @slow
-def test_append_only_storage_accepts_points_and_refuses_expiry(data: Path, tmp_path: Path) -> None:
+def test_append_only_storage_accepts_points_and_refuses_expiry(
+    data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     with rest_storage(tmp_path / "storage", "--append-only") as storage:
         point = take(repository := created(storage), data)
         with fails(BackupCause.DENIED):

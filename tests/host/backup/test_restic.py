@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from gitmesh.host.backup import restic_process
 from gitmesh.host.backup.restic import BackupCause, BackupError, BackupStorage, Repository, restic_version
 from gitmesh.trust.secret import Secret
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import ADDRESS, CREDENTIAL, rest_storage
 from tests.real import require
 
@@ -26,7 +27,8 @@ MIB = 1 << 20
 
 
 @pytest.fixture
-def repository(tmp_path: Path) -> Iterator[Repository]:
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Repository]:
+    use_cheap_keys(monkeypatch, tmp_path / "storage")
     with rest_storage(tmp_path / "storage", "-vv") as storage:
         made = Repository(replace(storage, cache=tmp_path / "cache"), "app", Secret("password"))
         made.run("init")

@@ -17,6 +17,7 @@ from gitmesh.core.model.backup import Manifest, Point, SavedDump
 from gitmesh.core.model.codec import encode_document
 from gitmesh.host.backup import verify
 from gitmesh.host.backup.restic import BackupCause, BackupStorage, Repository
+from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.test_points import KEY, created, fails
 
 SIZE, DUMP = 1_000_000, b"CREATE TABLE t ();"
@@ -62,6 +63,7 @@ def test_large_point_has_its_dump_loaded_and_its_damage_found_in_turn(tmp_path, 
     loaded = []
     # The database server needs containers, so tests/lab/test_backup.py covers it.
     monkeypatch.setattr(verify, "_check_dump", lambda _dump, file, _folder: loaded.append(file.read_bytes()))
+    use_cheap_keys(monkeypatch, tmp_path)
     repository = created(BackupStorage(str(tmp_path), KEY, cache=tmp_path / "cache"))
     point = save_point(repository, tmp_path / "source")
     assert run(3 * SIZE, 0).restored
@@ -78,7 +80,8 @@ def test_large_point_has_its_dump_loaded_and_its_damage_found_in_turn(tmp_path, 
 
 @pytest.mark.system
 @pytest.mark.real
-def test_damage_in_an_earlier_generation_is_found(tmp_path):
+def test_damage_in_an_earlier_generation_is_found(tmp_path, monkeypatch):
+    use_cheap_keys(monkeypatch, tmp_path)
     earlier = created(BackupStorage(str(tmp_path), KEY))
     point = save_point(earlier, tmp_path / "source")
     shutil.copytree(tmp_path / "app", tmp_path / "current")
