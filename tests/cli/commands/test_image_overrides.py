@@ -21,7 +21,7 @@ from tests.cli.test_json_schemas import validated_json
 from tests.images.local_registry import serving
 from tests.world import World, git
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.in_process_git]
 SHOP, STAGING = "assignments/athens/shop.yaml", "assignments/athens/staging.yaml"
 MODULE = "modules/shop/module.yaml"
 DEFINITION = """\

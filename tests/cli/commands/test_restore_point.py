@@ -24,6 +24,7 @@ from tests.cli.commands.test_backup import APP, DATA, MODULE, backup, deploy, gi
 from tests.cli.test_json_schemas import validated_json
 from tests.world import World, git
 
+pytestmark = pytest.mark.in_process_git
 POINTS = [Point(generation=1, time=DAY + at, id=f"{at:08}") for at in (7230, 7290, DAY)]
 
 
@@ -92,7 +93,6 @@ def test_a_service_that_was_merged_since_the_last_pull_is_found(world: World) ->
 
 
 @pytest.mark.real
-@pytest.mark.in_process_git
 def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: World, tmp_path: Path) -> None:
     first = backup(saved, "list")["sets"][APP]["points"][0]["id"]
     saved.write("modules/notes/module.yaml", MODULE.replace("1.0@sha256:a", "2.0@sha256:b"))
