@@ -5,6 +5,7 @@ Tests request them through the `servers` fixture.
 
 from __future__ import annotations
 
+import atexit
 import hashlib
 import json
 import os
@@ -17,8 +18,9 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, TypeVar
 
 import pytest
@@ -140,6 +142,9 @@ def temporary_server(make: Make[Kind]) -> Iterator[Kind]:
         try:
             yield server
         finally:
+            # The data is discarded, and SeaweedFS would need half a minute to shut down.
+            if isinstance(server, Server) and server.running and server.running.poll() is None:
+                server.die()
             server.stop()
 
 
@@ -171,6 +176,31 @@ _VERBOSE_SETTINGS = (
 )
 
 
+class CopiedPostgres(PostgresServer):
+    """A server that copies the cluster `model`, if it exists, instead of running initdb."""
+
+    def __init__(self, model: Path, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._model = model
+
+    def _run(self, command: list[str], said: bytes = b"") -> None:
+        if command[0] != "initdb":
+            super()._run(command, said)
+        elif self._model.exists():
+            subprocess.run(["cp", "-a", f"{self._model}/.", self._data], check=True)
+        else:
+            super()._run([*command, "--wal-segsize=1"], said)
+            subprocess.run(["cp", "-a", self._data, self._model], check=True)
+
+
+@cache
+def model_cluster() -> Path:
+    """Return the path at which this process keeps the model for `CopiedPostgres`."""
+    folder = mkdtemp(prefix="gitmesh-model-")
+    atexit.register(shutil.rmtree, folder)
+    return Path(folder, "cluster")
+
+
 def postgres_in(folder: Path) -> PostgresServer:
     """Set up a PostgreSQL server that logs every statement."""
     binaries = find_postgres()
@@ -179,7 +209,8 @@ def postgres_in(folder: Path) -> PostgresServer:
     password = folder / "password"
     password.write_text(ADMIN + "\n")
     password.chmod(0o600)
-    return PostgresServer(
+    return CopiedPostgres(
+        model_cluster(),
         binaries,
         folder / "data",
         password,

@@ -33,9 +33,9 @@ from gitmesh.host.node.state import APPLIED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 from tests.cli.mesh_setup import apply_edit
-from tests.host.servers import ADDRESS, free_port
+from tests.host.servers import ADDRESS, CopiedPostgres, free_port
 from tests.world import DAY, NODES, World, git
-from tests.years.simulated_containers import NODE_PROGRAMS, PROGRAMS, Addresses, QuickPostgres
+from tests.years.simulated_containers import NODE_PROGRAMS, PROGRAMS, QUICK, Addresses
 
 MAX_PULL_ROUNDS = 20
 MAX_FIXES = 9
@@ -371,7 +371,8 @@ class OperatedMesh:
         assert binaries is not None
         password = root / said["files"]["/run/secrets/postgres_password_file"].lstrip("/")
         port, log = free_port(), self.world.folder / f"{id_}.log"
-        server = QuickPostgres(self.model, binaries, self.cluster(id_), password, ADDRESS, port, log=log)
+        data = self.cluster(id_)
+        server = CopiedPostgres(self.model, binaries, data, password, ADDRESS, port, log=log, settings=QUICK)
         server.start()
         (publish,) = said["publish"]
         self.addresses.servers[publish["address"], publish["port"]] = server

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -57,22 +56,6 @@ class Addresses:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(pg8000.native, "Connection", connected)
             yield self
-
-
-class QuickPostgres(PostgresServer):
-    """A server that copies the cluster `model`, if it exists, instead of running initdb."""
-
-    def __init__(self, model: Path, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options, settings=QUICK)
-        self._model = model
-
-    def _run(self, command: list[str], said: bytes = b"") -> None:
-        if command[0] == "initdb" and self._model.exists():
-            subprocess.run(["cp", "-a", f"{self._model}/.", str(self._data)], check=True)
-            return
-        super()._run([*command, "--wal-segsize=1"] if command[0] == "initdb" else command, said)
-        if command[0] == "initdb":
-            subprocess.run(["cp", "-a", str(self._data), str(self._model)], check=True)
 
 
 class DataLostError(AssertionError):

@@ -10,7 +10,7 @@ from io import BytesIO
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.demo.postgres import PostgresServer, find_postgres
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.app.errors import CommandError
 from gitmesh.app.waiting.await_restore import await_restore
 from gitmesh.app.workspace.checkout import open_mesh
@@ -36,7 +36,7 @@ from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import rest_storage
 from tests.host.restore.test_database_copy import in_postgres, simulated_environment
 from tests.host.seaweedfs import seaweedfs_in
-from tests.host.servers import ADDRESS, free_port, temporary_server
+from tests.host.servers import ADDRESS, CopiedPostgres, free_port, model_cluster, temporary_server
 from tests.world import World, git
 
 pytestmark = [pytest.mark.real, pytest.mark.system, pytest.mark.in_process_git, pytest.mark.rule("G8")]
@@ -89,9 +89,8 @@ def uses_key(world, id_, key):
 def postgres_on(world, node, address, port):
     def make(folder):
         (folder / "password").write_bytes(secret(world, f"postgres@{node}.superuser").reveal())
-        return PostgresServer(
-            find_postgres(), folder / "data", folder / "password", address, port, log=folder / "log"
-        )
+        data, password, log = folder / "data", folder / "password", folder / "log"
+        return CopiedPostgres(model_cluster(), find_postgres(), data, password, address, port, log=log)
 
     return temporary_server(make)
 

@@ -16,7 +16,6 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.data.handover import Enter, next_step
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.core.model.transfer import TransferPhase as Phase
@@ -41,8 +40,6 @@ def servers(request):
     with two_servers(request.param, who, credential(who)) as pair, pytest.MonkeyPatch.context() as patch:
         for name in ("PATH", "CONTAINERS"):
             patch.setenv(name, pair.environment[name])
-        if request.param == "postgres":  # Debian's wrappers start Perl for every query
-            patch.setenv("PATH", str(find_postgres()), prepend=":")
         yield request.param, pair
 
 

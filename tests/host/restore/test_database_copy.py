@@ -18,6 +18,7 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.data.copy_commands import copy_commands, import_command, stamp_of
 from gitmesh.core.model.declaration import (
     AssignmentSpec,
@@ -148,7 +149,9 @@ def simulated_environment(folder: Path, specs: Mapping[str, AssignmentSpec]) -> 
     for name, text in {**programs, "mariadb": _MARIADB, "mariadb-dump": _MARIADB}.items():
         (folder / name).write_text(text)
         (folder / name).chmod(0o755)
-    return {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "CONTAINERS": str(folder)}
+    # Debian's wrappers of PostgreSQL's programs would start Perl for every query.
+    path = f"{folder}:{find_postgres()}:{os.environ['PATH']}"
+    return {**os.environ, "PATH": path, "CONTAINERS": str(folder)}
 
 
 def in_postgres(server: Any) -> str:
