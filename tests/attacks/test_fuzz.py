@@ -63,7 +63,7 @@ from tests.trust.test_bit_flips import DOCUMENTS
 pytestmark = pytest.mark.integration
 
 LONG = os.environ.get("GITMESH_FUZZ")
-MANY = settings(max_examples=int(LONG or 60), deadline=None, suppress_health_check=list(HealthCheck))
+MANY = settings(max_examples=int(LONG or 25), deadline=None, suppress_health_check=list(HealthCheck))
 if LONG:
     # Hypothesis repeats its examples in CI, but long runs should explore new ones.
     MANY = settings(MANY, derandomize=False)

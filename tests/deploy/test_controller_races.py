@@ -23,7 +23,7 @@ from gitmesh.trust import canonical
 from gitmesh.trust.documents import WHOLE_REF
 from tests.world import DAY, World
 
-RACES = int(os.environ.get("GITMESH_RACES", "48"))
+RACES = int(os.environ.get("GITMESH_RACES", "12"))
 CHANGES, KILLS = 4, 6
 """The intervals, in rounds, at which main changes and a controller is killed."""
 

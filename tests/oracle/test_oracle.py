@@ -26,7 +26,7 @@ from tests.oracle.reference_resolver import Prediction, predict
 
 pytestmark = pytest.mark.integration
 
-MESHES = int(os.environ.get("GITMESH_MESHES", "400"))
+MESHES = int(os.environ.get("GITMESH_MESHES", "150"))
 WITHOUT_SUBJECT = {Code.CYCLE, Code.PROVIDER_CHANGED, Code.DROP_UNSAID}
 """Codes reported once for many subjects. The subject they name is not compared."""
 

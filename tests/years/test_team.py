@@ -50,7 +50,7 @@ from tests.trust import ssh_operators
 from tests.vault.helpers import sealed_files
 from tests.world import DAY, NODES, World
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.in_process_git]
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 THRESHOLD = 2
