@@ -14,6 +14,7 @@ import pytest
 
 from tests.print_resolution import resolved_bytes
 from tests.real import PROJECT, require
+from tests.soak import cases
 from tests.template import TEMPLATE
 
 pytestmark = pytest.mark.integration
@@ -39,9 +40,7 @@ ENVIRONMENTS: dict[str, dict[str, str]] = {
 }
 
 
-@pytest.fixture(
-    scope="module", params=[pytest.param("template", marks=pytest.mark.system), "example", "refused"]
-)
+@pytest.fixture(scope="module", params=cases("example", "refused", soak=["template"]))
 def mesh(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A repository with one commit of a mesh. The `refused` variant has several errors."""
     folder = tmp_path_factory.mktemp("mesh") / "mesh"

@@ -33,6 +33,7 @@ from tests.composefile.app_templates import write_template
 from tests.composefile.drafts import AnyImageRegistry, routed_containers, template_mesh
 from tests.composefile.official_parser import PROGRAM, OfficialParserError, official_services, our_services
 from tests.real import PROJECT, require, shared
+from tests.soak import IS_EXHAUSTIVE
 
 pytestmark = pytest.mark.system
 
@@ -53,6 +54,8 @@ The public HTTP service of these {taken} files is model-labelled. The importer a
 LABELS = Path(__file__).with_name("model-labelled.txt")
 MISSED = ["ac-wasmedge-kafka-mysql", "hx-crowdsec", "komodo-periphery"]
 """The files whose routes are not as labelled."""
+STRIDE = 1 if IS_EXHAUSTIVE else 5
+"""Tests that count nothing for the documentation use every nth project."""
 SECRET_NAME = re.compile(r"(PASS(WORD|WD)?|PWD|SECRET|TOKEN|KEY|SALT)$", re.IGNORECASE)
 NO_SECRET = re.compile(r"|true|false|yes|no|0|1|/.*")
 """An empty value, a switch as in `ALLOW_EMPTY_PASSWORD`, or a path."""
@@ -394,7 +397,7 @@ def write_projects(folder: Path) -> list[Path]:
 
 def test_imported_modules_pass_the_lint(tmp_path_factory: pytest.TempPathFactory) -> None:
     projects, there, refused = write_projects(tmp_path_factory.mktemp("composefile")), mesh(), []
-    for each in projects:
+    for each in projects[::STRIDE]:
         done = draft_module(load([each / "compose.yaml"]), "app", there.mesh, images=AnyImageRegistry())
         refused += [f"{each}: {one}" for one in lint_refusals(there, "app", done)]
     assert not refused, "\n".join(refused)
@@ -408,7 +411,7 @@ def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
     folder = tmp_path_factory.mktemp("composefile")
     projects = write_projects(folder)
     compared, lost, there = 0, [], mesh().mesh
-    for each in projects:
+    for each in projects[::STRIDE]:
         with suppress(OfficialParserError):
             parts, project = official_services(each, ["compose.yaml"]), load([each / "compose.yaml"])
             assert parts == our_services(project), each.name
@@ -420,4 +423,4 @@ def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
                 lost += [f"{each.name}: {one}" for one in missing(parts, project, done)]
             compared += 1
     assert not lost, "\n".join(lost)
-    assert compared > 300
+    assert compared > 300 // STRIDE

@@ -1,4 +1,7 @@
-"""On 40 nodes, a good change completes every stage, and no bad change passes the first (G16)."""
+"""A good change completes every stage, and no bad change passes the first (G16).
+
+The fleet has 8 nodes, or 40 under `./dev soak`.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +11,13 @@ from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.keys.controller import unfinished_rollouts
 from gitmesh.app.workspace.checkout import open_mesh
 from tests.deploy.fleet import add_module, create_fleet, running_processes
+from tests.soak import IS_EXHAUSTIVE
 from tests.world import git
 
 pytestmark = [pytest.mark.system, pytest.mark.in_process_git, pytest.mark.rule("G16")]
 
-GROUPS = {
-    label: {f"{label}{number:02}" for number in range(count)}
-    for label, count in (("canary", 2), ("early", 7), ("prod", 30))
-}
+SIZES = {"canary": 2, "early": 7, "prod": 30} if IS_EXHAUSTIVE else {"canary": 2, "early": 2, "prod": 3}
+GROUPS = {label: {f"{label}{number:02}" for number in range(count)} for label, count in SIZES.items()}
 CANARIES, SAMPLE = GROUPS["canary"], {"prod00"}
 NODES = {"delphi"}.union(*GROUPS.values())
 HEALTHY = 60
@@ -31,7 +33,7 @@ def fleet(tmp_path_factory):
         (world.mesh / "spreads/agent.yaml").unlink()
         assign_agents(world, 2)
         publish(world)
-        assert len(pull(world, NODES)) == 40
+        assert pull(world, NODES) == NODES
         yield world, processes
 
 
@@ -100,7 +102,8 @@ def test_bad_change_stops_at_the_first_stage_and_its_revert_is_not_staged(fleet,
         reverted = publish(world)
     assert reverted.rollout is None
     assert not any(world.pull(node).failed for node in first)
-    assert [each.poll() for each in processes.values()] == [None] * (40 + 30 + 9)
+    services = len(NODES) + len(GROUPS["prod"]) + len(CANARIES | GROUPS["early"])
+    assert [each.poll() for each in processes.values()] == [None] * services
 
 
 def test_good_change_completes_every_stage_and_is_reverted_at_once(fleet):

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from tests.soak import cases
 from tests.years.operated_mesh import StuckError
 from tests.years.test_older_copy import FILES, MOVE, PIN, PLACE, USUAL, node_path
 from tests.years.test_premature_confirmation import run_and_deploy, status_message
@@ -16,7 +17,7 @@ from tests.years.year import Year, with_manual_moves
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
 
 
-@pytest.mark.parametrize("line", [MOVE, PLACE, PIN])
+@pytest.mark.parametrize("line", cases(MOVE, PIN, soak=[PLACE]))
 def test_a_copy_that_is_run_again_a_day_later_replaces_nothing(lived: Year, line: str) -> None:
     house = lived.house
     run_and_deploy(lived, line, *sorted(house.nodes))
@@ -31,7 +32,7 @@ def test_a_copy_that_is_run_again_a_day_later_replaces_nothing(lived: Year, line
     assert not list(lived.world.folder.glob("**/var/lib/gitmesh/awaited/*"))
 
 
-@pytest.mark.parametrize("line", [MOVE, PLACE])
+@pytest.mark.parametrize("line", cases(PLACE, soak=[MOVE]))
 def test_trial_copy_without_a_marker_is_rejected(lived: Year, line: str) -> None:
     house = lived.house
     node, place = ("delphi", USUAL) if line == MOVE else ("athens", "/srv/notes")

@@ -16,6 +16,7 @@ from gitmesh.trust.document_bytes import from_payload, sign_document
 from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.recipe_runner import recipes
+from tests.soak import cases, keys_of
 from tests.world import DAY, git
 from tests.years.initial_mesh import AppModule
 from tests.years.operated_mesh import StuckError
@@ -207,7 +208,9 @@ HISTORIES = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("history", HISTORIES)
+@pytest.mark.parametrize(
+    "history", keys_of(HISTORIES, "a-move-that-moved-names-no-more", "begun-anew-after-a-purge")
+)
 def test_record_is_rebuilt_from_the_history_of_main(lived: Year, history: str) -> None:
     node, *lines = HISTORIES[history]
     back_up(lived)
@@ -301,7 +304,7 @@ def test_deploy_older_than_node_reports_is_not_renewed(lived: Year) -> None:
     assert_keeps_running(lived, "delphi", words)
 
 
-@pytest.mark.parametrize("ahead", [0, 10**9], ids=["another", "later"])
+@pytest.mark.parametrize("ahead", cases(10**9, soak=[0]))
 def test_false_report_blocks_deploys_until_the_node_is_revoked(lived: Year, ahead: int) -> None:
     world, ref = lived.world, "refs/gitmesh/report/athens"
     report = from_payload(
@@ -331,7 +334,7 @@ def keep_main_alone(lived: Year, *kept: str) -> None:
         shutil.rmtree(each) if each.is_dir() else each.unlink()
 
 
-@pytest.mark.parametrize("kept", [(), ("refs/gitmesh/fresh",)], ids=["nothing else", "some refs"])
+@pytest.mark.parametrize("kept", cases((), soak=[("refs/gitmesh/fresh",)]), ids=len)
 def test_lost_record_is_not_treated_as_empty(lived: Year, kept: tuple[str, ...]) -> None:
     for names, was in (({"key": "our-key"}, {"key": "key"}), ({"key": "our-key"}, {})):
         now = lived.definition(0)

@@ -14,6 +14,7 @@ from gitmesh import __version__
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
 from tests.host.data.test_transfers import Site
 from tests.recipe_runner import recipes
+from tests.soak import cases
 from tests.world import git
 from tests.years.initial_mesh import AppModule
 from tests.years.test_full_restore import (
@@ -119,13 +120,11 @@ def test_automatic_move_does_not_deliver_another_key(lived: Year) -> None:
 
 @pytest.mark.parametrize(
     ("how", "early", "signed"),
-    [
+    cases(
         ("move", True, False),
-        ("move", False, True),
-        ("node", False, False),
         ("module", False, True),
-        ("requirement", True, False),
-    ],
+        soak=[("move", False, True), ("node", False, False), ("requirement", True, False)],
+    ),
 )
 def test_no_service_starts_with_another_key(lived: Year, how: str, early: bool, signed: bool) -> None:
     provoke_key_mismatch(lived, how, early=early, signed=signed)
@@ -148,9 +147,7 @@ def test_no_service_starts_with_another_key(lived: Year, how: str, early: bool, 
 FRESH_KEY = r"gitmesh assign \S+ \S+ --fresh key"
 
 
-@pytest.mark.parametrize(
-    "ways", [[FRESH_KEY], [r"gitmesh node revoke \w+", FRESH_KEY]], ids=["fresh", "lost"]
-)
+@pytest.mark.parametrize("ways", cases([r"gitmesh node revoke \w+", FRESH_KEY], soak=[[FRESH_KEY]]))
 def test_fresh_accepts_a_different_key(lived: Year, ways: list[str]) -> None:
     why = provoke_key_mismatch(lived, "move")
     for way in ways:

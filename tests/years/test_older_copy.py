@@ -16,6 +16,7 @@ from gitmesh.host.node.markers import folder_of
 from gitmesh.host.operate.boot import boot
 from gitmesh.host.pull.glance import glance
 from gitmesh.host.runtimes import start_guard
+from tests.soak import cases, keys_of
 from tests.world import DAY, git
 from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
 from tests.years.year import Year, copy, with_manual_moves
@@ -66,7 +67,7 @@ def move_by_copying(lived: Year, line: str) -> None:
     house.live(2)  # until a deploy records the confirmation
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", keys_of(WAYS, "place again", "pin again", "move, assign"))
 def test_service_waits_for_the_latest_copy(lived: Year, way: str) -> None:
     house, (before, back, early) = lived.house, WAYS[way]
     for line in before:
@@ -251,7 +252,7 @@ def test_service_newer_than_a_snapshot_does_not_start_empty(lived: Year) -> None
     assert house.states()["notes@sparta"]["state"] == "applied"
 
 
-@pytest.mark.parametrize("snapshot", [True, False], ids=["a snapshot", "a lost state"])
+@pytest.mark.parametrize("snapshot", cases(True, soak=[False]))
 def test_confirmations_of_a_restored_node_are_accepted(lived: Year, snapshot: bool) -> None:
     house, state = lived.house, lived.world.root("sparta") / "var/lib/gitmesh"
     saved = lived.world.folder / "snapshot"
@@ -281,7 +282,7 @@ def test_renamed_node_that_lost_its_state_starts_nothing_empty(lived: Year) -> N
     )
 
 
-@pytest.mark.parametrize("renamed", ["node", "module", "node and module"])
+@pytest.mark.parametrize("renamed", cases("node and module", soak=["node", "module"]))
 def test_rename_during_a_move_keeps_the_copy_current(lived: Year, renamed: str) -> None:
     house = lived.house
     run_and_deploy(lived, "move notes@athens sparta", *house.nodes)

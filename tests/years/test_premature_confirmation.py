@@ -10,6 +10,7 @@ import pytest
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.pull.pull_result import PullResult
+from tests.soak import cases
 from tests.world import World, git
 from tests.years.year import Year, copy, with_manual_moves
 
@@ -17,7 +18,7 @@ pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8"), with
 
 
 def run_and_deploy(lived: Year, line: str, *pulling: str) -> None:
-    """Run a gitmesh command, deploy the result, and pull four times on the given nodes."""
+    """Run a gitmesh command, deploy the result, and pull up to four times on the given nodes."""
     lived.house.run(*line.split())
     deploy_and_pull(lived, line, *pulling)
 
@@ -25,10 +26,13 @@ def run_and_deploy(lived: Year, line: str, *pulling: str) -> None:
 def deploy_and_pull(lived: Year, why: str, *pulling: str) -> None:
     lived.house.publish(why)
     lived.house.deploy()
+    is_quiet = False
     for _ in range(4):
         lived.world.pass_time(60)
-        for node in pulling:
-            lived.house.pull(node)
+        if not is_quiet:
+            before = lived.world.refs()
+            worked = [lived.house.pull(node) for node in pulling]
+            is_quiet = not any(worked) and lived.world.refs() == before
     lived.house.fetch()
 
 
@@ -40,7 +44,7 @@ def status_message(lived: Year, id_: str) -> str:
     return " ".join(lived.house.states()[id_]["why"])
 
 
-@pytest.mark.parametrize("between", [("delphi", "athens"), ("delphi",)], ids=["stopped", "missed"])
+@pytest.mark.parametrize("between", cases(("delphi",), soak=[("delphi", "athens")]), ids="-".join)
 def test_nothing_starts_without_its_database(lived: Year, between: tuple[str, ...]) -> None:
     run_and_deploy(lived, "pin notes@athens database postgres@delphi", *between)
     run_and_deploy(lived, "assign notes athens --moved database", *lived.house.nodes)
@@ -86,7 +90,7 @@ def test_pin_causes_no_unrelated_pull_failures(lived: Year, monkeypatch: pytest.
     assert trouble and not [each for each in trouble if each and "the service is stopped" not in each]
 
 
-@pytest.mark.parametrize("paused", [True, False], ids=["paused", "silent"])
+@pytest.mark.parametrize("paused", cases(True, soak=[False]))
 def test_a_move_waits_until_the_old_machine_has_stopped_it(lived: Year, paused: bool) -> None:
     house, pulling = lived.house, ["sparta", "delphi", *["athens"] * paused]
     if paused:
@@ -206,7 +210,7 @@ def test_reverted_upgrade_reports_that_the_data_is_in_place(lived: Year) -> None
     lived.holds()
 
 
-@pytest.mark.parametrize("way", ["copied", "vouched for"])
+@pytest.mark.parametrize("way", cases("vouched for", soak=["copied"]))
 def test_unrecorded_database_is_rejected(lived: Year, way: str) -> None:
     house = lived.house
     old, new = (f"node={node} podman exec -i postgres" for node in ("sparta", "delphi"))
@@ -227,7 +231,7 @@ def test_unrecorded_database_is_rejected(lived: Year, way: str) -> None:
     lived.holds()
 
 
-@pytest.mark.parametrize("stayed", [True, False], ids=["an earlier stay", "nothing there"])
+@pytest.mark.parametrize("stayed", cases(True, soak=[False]))
 def test_service_keeps_waiting_if_the_server_is_renamed(lived: Year, stayed: bool) -> None:
     house = lived.house
     if stayed:
@@ -245,7 +249,7 @@ def test_service_keeps_waiting_if_the_server_is_renamed(lived: Year, stayed: boo
     lived.holds()
 
 
-@pytest.mark.parametrize("older", [False, True], ids=["nothing there", "an older copy"])
+@pytest.mark.parametrize("older", cases(True, soak=[False]))
 def test_status_guides_through_a_reverted_rename(lived: Year, older: bool) -> None:
     files, backup = lived.world.root("delphi") / "var/lib/mesh/notes/files", lived.world.folder / "backup"
     lived.moves(0, 0, 1)
@@ -273,7 +277,7 @@ def test_server_rename_has_no_effect_before_reenrolment(lived: Year, copied: boo
             pass
 
 
-@pytest.mark.parametrize("too_late", [False, True])
+@pytest.mark.parametrize("too_late", cases(True, soak=[False]))
 def test_move_split_over_two_commits_warns_and_is_recoverable(lived: Year, too_late: bool) -> None:
     house, file = lived.house, lived.world.mesh / "assignments/delphi/tasks.yaml"
     assign = ("assign", "tasks", "delphi", "--pin", "database=postgres@delphi")
@@ -312,7 +316,7 @@ def test_no_copy_is_offered_onto_the_database_in_use(lived: Year) -> None:
     assert not list(lived.world.root("athens").glob("var/lib/gitmesh/arrived/*"))
 
 
-@pytest.mark.parametrize("ways_back", [1, 2])
+@pytest.mark.parametrize("ways_back", cases(2, soak=[1]))
 def test_unconfirmed_return_move_rejects_the_older_copy(lived: Year, ways_back: int) -> None:
     """The service uses each server in turn, and is pinned to the other before a deploy confirms it."""
     house = lived.house

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.soak import cases
 from tests.years.initial_mesh import TrackedApp
 from tests.years.year import Year
 
@@ -64,7 +65,9 @@ def test_twenty_closed_previews_leave_nothing(staged: Year) -> None:
     staged.holds()
 
 
-@pytest.mark.parametrize("pulling", ["", "athens", "delphi", "athens sparta", "athens sparta delphi", "all"])
+@pytest.mark.parametrize(
+    "pulling", cases("athens", "all", soak=["", "delphi", "athens sparta", "athens sparta delphi"])
+)
 def test_reopened_during_or_after_its_purge(staged: Year, pulling: str) -> None:
     house, application = staged.house, TrackedApp("", PREVIEW, "").at(staged.world)
     preview(staged, "stage 1 2")

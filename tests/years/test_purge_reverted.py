@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from tests.soak import keys_of
 from tests.world import git
 from tests.years.test_older_copy import USUAL, node_path
 from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
@@ -29,7 +30,7 @@ def purge_and_revert(lived: Year, name: str, *pulling: str) -> None:
     deploy_and_pull(lived, "back", *house.nodes)
 
 
-@pytest.mark.parametrize("name", WHAT)
+@pytest.mark.parametrize("name", keys_of(WHAT, "files"))
 def test_data_that_was_not_purged_yet_is_reused(lived: Year, name: str) -> None:
     purge_and_revert(lived, name)
     lived.house.settle()
@@ -37,7 +38,7 @@ def test_data_that_was_not_purged_yet_is_reused(lived: Year, name: str) -> None:
     lived.holds()
 
 
-@pytest.mark.parametrize("name", WHAT)
+@pytest.mark.parametrize("name", keys_of(WHAT, "database"))
 def test_purged_service_waits_for_fresh(lived: Year, name: str) -> None:
     purge_and_revert(lived, name, *lived.house.nodes)
     fresh = f"assign notes athens --fresh {name}"

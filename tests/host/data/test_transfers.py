@@ -25,6 +25,7 @@ from gitmesh.host.data.journal import VOLATILE, load_journals
 from gitmesh.host.node.data_lock import data_lock, is_fenced
 from gitmesh.host.pull.pipeline import pull
 from tests.real import require
+from tests.soak import cases
 from tests.world import World, git
 
 pytestmark = [pytest.mark.real, pytest.mark.in_process_git, pytest.mark.rule("G8")]
@@ -272,7 +273,7 @@ class Killed(BaseException):
 
 
 @pytest.mark.parametrize("way", ["move", "mount point"])
-@pytest.mark.parametrize("stride", [23, pytest.param(1, marks=pytest.mark.system)])
+@pytest.mark.parametrize("stride", cases(23, soak=[1]))
 def test_transfer_resumes_after_a_kill(original: World, way: str, stride: int) -> None:
     """Kill the node before each change to a journal, a fence, an expectation or the data."""
     left = 0
