@@ -358,3 +358,16 @@ def test_no_pattern_repeats_a_group_possessively() -> None:
     """Require atomic groups: Python before 3.11.5 (Debian 12) mismatches possessive groups."""
     possessive = re.compile(r"(?<![\\(])\)(?:[*+?]|\{[0-9,]+\})\+")
     assert [each.name for each in PACKAGE.rglob("*.py") if possessive.search(each.read_text())] == []
+
+
+def test_booted_tests_import_no_test_file() -> None:
+    """Their shared code belongs in support modules, so that each file can run or be deleted alone."""
+    folders = ("tests/lab", "tests/apps", "tests/host/runtimes/booted")
+    broken = [
+        f"{path.relative_to(PROJECT)}:{line} imports {name}"
+        for folder in folders
+        for path in (PROJECT / folder).rglob("*.py")
+        for line, name in imports(ast.parse(path.read_text()), module_name(path.parent))
+        if name.startswith("tests.") and ".test_" in name
+    ]
+    assert not broken, "\n" + "\n".join(broken)

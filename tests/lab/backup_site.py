@@ -17,13 +17,16 @@ from tests.host.backup.storage_servers import PASSWORD, USER, WEED, seaweedfs_co
 from tests.lab.enclosure import ENVIRONMENT
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
-from tests.lab.test_quick_start import LAPTOP, boot_machines
-from tests.real import require
+from tests.lab.quick_start import LAPTOP, boot_machines, recipe
+from tests.real import PROJECT, require
 
 SPARES = ("corinth", "thebes", "argos")
 STORAGE = f"s3:http://{MESH}.1:8333/backups"
 CREDENTIAL = "/root/storage.key"
 """The laptop's file with the storage credential."""
+CLIENT = f"/usr/bin/python3 {PROJECT}/tests/lab/programs/attachments.py"
+RECOVER = recipe("Restore the first node").replace('"$URL"', STORAGE).strip() + " --yes"
+KEYS = "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
 
 
 @contextmanager

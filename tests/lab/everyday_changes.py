@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
-from tests.lab.test_quick_start import SECOND, SERVER, run_on_laptop
+from tests.lab.quick_start import SECOND, SERVER, run_on_laptop
 
 _CONTAINER = "example.gitea.gitea"
 

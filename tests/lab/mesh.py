@@ -100,6 +100,10 @@ class LabMesh:
         """Replace the image `name` with `reference` in all modules."""
         use_image(self.file("modules"), name, reference)
 
+    def image_of(self, module: str) -> str:
+        """Return the reference of the module's first image."""
+        return re.findall(r"image: (\S+)", self.file(f"modules/{module}/module.yaml").read_text())[0]
+
     def fit_caddy(self) -> None:
         """Make Caddy use local certificates, because the lab has no public authority."""
         self.edit("modules/caddy/module.yaml", "admin unix/", "local_certs\n          admin unix/")

@@ -17,7 +17,7 @@ from tests.lab.enclosure import in_network_of
 from tests.lab.machine import Machine
 from tests.lab.network import WORLD
 from tests.lab.notes_project import build, create_project, module_with_bucket
-from tests.lab.test_quick_start import SECOND, SERVER, START, run_on_laptop
+from tests.lab.quick_start import SECOND, SERVER, START, run_on_laptop
 from tests.lab.workstation import Workstation
 
 

@@ -19,7 +19,7 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.mesh import code_blocks
-from tests.lab.test_quick_start import (
+from tests.lab.quick_start import (
     ADD,
     LAPTOP,
     SECOND,

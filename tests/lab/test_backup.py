@@ -14,20 +14,14 @@ from typing import Any
 
 import pytest
 
-from tests.host.backup.storage_servers import CREDENTIAL, PASSWORD, USER, WEED, seaweedfs_command
-from tests.lab.image import Image
-from tests.lab.lab import lab
+from tests.host.backup.storage_servers import CREDENTIAL
+from tests.lab.backup_mesh import RESTIC, URL, backup_mesh
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.network import MESH
-from tests.lab.registry import Registry
-from tests.lab.software import MARIADB, POSTGRES, images
-from tests.lab.test_postgres_upgrade import INIT
-from tests.real import require
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-URL, APP, CONTAINER = f"s3:http://{MESH}.1:8333/backups", "notes@athens", "hellas.notes.notes"
+APP, CONTAINER = "notes@athens", "hellas.notes.notes"
 DATA = "/root/notes"
-RESTIC = f"AWS_ACCESS_KEY_ID={USER} AWS_SECRET_ACCESS_KEY={PASSWORD} restic --quiet"
 MODULE = """\
 module: notes
 requires:
@@ -57,13 +51,6 @@ containers:
     mounts: {/data: data}
     health: {command: [ls, /data/note1], within: 60s}
 """
-START_MARIADB = """\
-#!/bin/sh
-set -- --no-defaults --datadir=/var/lib/mysql --socket=/tmp/socket
-mariadb-install-db "$@" --force --auth-root-authentication-method=normal --skip-test-db
-echo "GRANT ALL ON *.* TO root IDENTIFIED BY '$(cat $MARIADB_ROOT_PASSWORD_FILE)' WITH GRANT OPTION;" >/tmp/q
-exec mariadbd "$@" --init-file=/tmp/q --skip-name-resolve
-"""
 MEASURED_RUN = """\
 gitmesh backup run notes >&2 & while peak=$(grep -s VmHWM /proc/$!/status); do last=$peak; sleep 0.1; done
 wait $! && echo $last
@@ -72,27 +59,11 @@ wait $! && echo $last
 
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
-    require(WEED.exists(), "SeaweedFS is not installed")
-    mariadb = Image(
-        ("mariadb-server-core", "mariadb-client-core"),
-        ("/usr/bin/mariadb-dump", "/usr/bin/sed", "/usr/bin/sync", "/usr/bin/tail", "/usr/bin/du"),
-        {"start": START_MARIADB},
-        ("ENV PATH=/usr/sbin:/usr/bin", 'ENTRYPOINT ["/start"]'),
-    )
-    wanted = {POSTGRES: images()[POSTGRES], MARIADB: mariadb}
-    with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST_NODE: 13, "athens": 11}) as booted:
-        serve = seaweedfs_command(booted.folder / "s3", f"{MESH}.1", 8333)
-        booted.network.enclosure.start(*serve, log=booted.folder / "s3/log")
-        house = LabMesh(booted)
-        house.prepare()
-        house.sh(INIT + "gitmesh assign mariadb delphi; systemctl start gitmesh.timer", folder="~")
-        house.sh("echo 'isolation: enforce' >> mesh.yaml")
-        published = Registry(booted).publish_all(wanted)
-        for name, reference in published.items():
-            house.use_image(name, reference)
+    with backup_mesh(tmp_path_factory.mktemp("lab") / "machines") as house:
         house.file("modules/notes").mkdir()
-        house.file("modules/notes/module.yaml").write_text(MODULE.replace("IMAGE", published[POSTGRES]))
-        house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
+        house.file("modules/notes/module.yaml").write_text(
+            MODULE.replace("IMAGE", house.image_of("postgres"))
+        )
         yield house
 
 

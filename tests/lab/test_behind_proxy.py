@@ -13,13 +13,22 @@ from collections.abc import Iterator
 import pytest
 
 from tests.apps.bundled import module_folder, select_images
-from tests.host.adapters.test_edge_proxy import server_block
 from tests.lab.debian import install_packages
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
+from tests.lab.quick_start import (
+    LAPTOP,
+    SERVER,
+    SITE,
+    START,
+    boot_machines,
+    in_clone,
+    password_in,
+    reboot,
+    run_on_laptop,
+)
 from tests.lab.registry import push_image
-from tests.lab.test_cloud_image import in_clone, reboot
-from tests.lab.test_quick_start import LAPTOP, SERVER, SITE, START, boot_machines, password_in, run_on_laptop
+from tests.nginx import server_block
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

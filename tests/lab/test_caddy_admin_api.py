@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.lab.manual_mesh import NO_AUTHORITY, deployed_lab
 from tests.lab.mesh import FIRST_NODE
-from tests.lab.test_status import NO_AUTHORITY, deployed_lab
 from tests.world import with_api_at_a_port
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G12")]

@@ -13,7 +13,6 @@ from __future__ import annotations
 import json
 import shlex
 import sys
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -22,8 +21,18 @@ from tests.lab.debian import install_packages
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.network import FAR, WORLD
+from tests.lab.quick_start import (
+    LAPTOP,
+    SECOND,
+    SERVER,
+    SITE,
+    boot_machines,
+    in_clone,
+    password_in,
+    reboot,
+    run_on_laptop,
+)
 from tests.lab.registry import REGISTRY_ADDRESS
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, SITE, boot_machines, password_in, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 PUBLIC, JUMP, PRIVATE = f"{WORLD}.7", f"{FAR}.4", "172.31.0"
@@ -70,12 +79,6 @@ ip -n {LAPTOP} route add default via 2001:db8:9::1
 # A machine that stops accepting advertisements loses its route within a minute.
 dnsmasq -C /dev/null --port=0 --leasefile-ro --ra-param='*,4,60' \\
     --dhcp-range=2001:db8:7::,ra-only --dhcp-range=2001:db8:4::,ra-only
-"""
-# A lab machine's network namespace survives a shutdown.
-_RESET_KERNEL = f"""\
-nft flush ruleset
-echo 0 > {SETTINGS}/all/forwarding
-for each in $(grep -lx 2 {SETTINGS}/*/accept_ra); do echo 1 > $each; done
 """
 # Most bundled modules have no digest and are not copied into a new mesh. Make Gitea one of them.
 _UNPIN_GITEA = """\
@@ -162,17 +165,6 @@ def set_ipv6(booted: Lab, value: str) -> None:
     deploy(booted, f"sed -i 's/^ipv6: .*/ipv6: {value}/' nodes/*.yaml")
 
 
-def reboot(booted: Lab, machine: Machine) -> None:
-    """Reboot without the pull, so that the units alone must restore the services."""
-    machine.shell("systemctl disable gitmesh.timer gitmesh.service; systemctl poweroff", check=False)
-    deadline = time.monotonic() + 120
-    while machine.is_on and time.monotonic() < deadline:
-        time.sleep(0.5)
-    machine.cut_power()
-    booted.network.run(machine.name, "sh", "-ec", _RESET_KERNEL)
-    machine.boot()
-
-
 def doctor_problems(machine: Machine, subject: str) -> list[str]:
     """Return the commands that doctor suggests for problems with `subject`."""
     findings = json.loads(machine.shell("gitmesh doctor --format json 2> /dev/null", check=False))["findings"]
@@ -181,10 +173,6 @@ def doctor_problems(machine: Machine, subject: str) -> list[str]:
 
 def git_ssh_port(machine: Machine) -> int:
     return int(machine.shell("podman port example.gitea.gitea 2222").rpartition(":")[2])
-
-
-def in_clone(booted: Lab, line: str) -> str:
-    return run_on_laptop(booted, f"cd example && {line}").said
 
 
 @pytest.mark.parametrize(

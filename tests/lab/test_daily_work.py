@@ -16,7 +16,7 @@ import pytest
 
 from tests.lab.everyday_changes import check_everyday_changes, publish_patch
 from tests.lab.lab import Lab
-from tests.lab.test_quick_start import (
+from tests.lab.quick_start import (
     LAPTOP,
     SECOND,
     SECOND_SITE,

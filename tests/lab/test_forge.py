@@ -20,7 +20,7 @@ from tests.lab.enclosure import in_network_of
 from tests.lab.everyday_changes import check_everyday_changes
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 REPOSITORY = "acme/mesh"

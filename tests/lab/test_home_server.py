@@ -17,8 +17,8 @@ from tests.apps.wait import wait_until
 from tests.lab.dns_provider import API_SERVER, TOKEN, ZONE_SERVER, credentials, lego_image
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
+from tests.lab.quick_start import ACME, LAPTOP, SERVER, SITE, boot_machines, run_on_laptop
 from tests.lab.registry import push_image
-from tests.lab.test_quick_start import ACME, LAPTOP, SERVER, SITE, boot_machines, run_on_laptop
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

@@ -22,8 +22,7 @@ from tests.lab.enclosure import in_network_of
 from tests.lab.image import Image
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
-from tests.lab.registry import REGISTRY_ADDRESS, push_image
-from tests.lab.test_quick_start import (
+from tests.lab.quick_start import (
     LAPTOP,
     SECOND,
     SECOND_SITE,
@@ -33,6 +32,7 @@ from tests.lab.test_quick_start import (
     boot_machines,
     run_on_laptop,
 )
+from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

@@ -14,8 +14,8 @@ import time
 import pytest
 
 from tests.host.backup.storage_servers import CREDENTIAL
+from tests.lab.backup_mesh import RESTIC, URL, backup_mesh
 from tests.lab.mesh import FIRST_NODE
-from tests.lab.test_backup import RESTIC, URL, house  # noqa: F401 - a fixture
 
 COUNTS = [int(each) for each in os.environ.get("GITMESH_LIBRARY_FILES", "1000").split(",")]
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -98,12 +98,18 @@ set -e
 
 
 @pytest.fixture(scope="module")
-def library(house):  # noqa: F811 - the imported fixture
+def house(tmp_path_factory):
+    with backup_mesh(tmp_path_factory.mktemp("lab") / "machines") as house:
+        yield house
+
+
+@pytest.fixture(scope="module")
+def library(house):
     node, module = house.lab[FIRST_NODE], MODULE
     # This disk holds restic's cache and every copy of the databases.
     node.enclosure.run("mount", "-o", "remount,size=4g", f"{node.folder}/overlay")
     for name, connect in CONNECT.items():
-        image = re.search(r"image: (\S+)", house.file(f"modules/{name}/module.yaml").read_text())[1]
+        image = house.image_of(name)
         module += CLIENT.replace("NAME", name).replace("IMAGE", image).replace("CONNECT", connect)
     house.file("modules/library").mkdir()
     house.file("modules/library/module.yaml").write_text(module)

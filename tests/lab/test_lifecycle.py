@@ -11,75 +11,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from threading import Event
 
 import pytest
 
 from tests.lab.lab import ORIGIN, lab
+from tests.lab.manual_mesh import GITEA, POSTGRES, Site
 from tests.lab.mesh import FIRST_NODE, LabMesh, manual_setup_commands
 from tests.lab.registry import Registry
 from tests.lab.software import images
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = {"athens": 11, "sparta": 12, FIRST_NODE: 13}
-SITE = "git.example.org"
-GITEA, POSTGRES = "hellas.gitea.gitea", "hellas.postgres.postgres"
-
-
-class Site:
-    """An external client of the Gitea stand-in."""
-
-    def __init__(self, house: LabMesh) -> None:
-        self._house = house
-        self._tries = 0
-        self.visits: list[str] = []
-        """The paths of successful visits."""
-        self.wrong = ""
-        """The body of the last response if it was an error. Empty if the service was not running."""
-
-    def answers(self, path: str) -> bool:
-        """Visit the site and return whether it responded. A response must list all earlier visits."""
-        self._tries += 1
-        path = f"{path}-{self._tries}"
-        output = self._house.lab.outside(
-            *("curl", "--silent", "--fail-with-body", "--location", "--insecure", "--max-time", "5"),
-            *("--resolve", f"{SITE}:80:203.0.113.13", "--resolve", f"{SITE}:443:203.0.113.13"),
-            f"http://{SITE}/{path}",
-            check=False,
-        )
-        self.wrong = output.said if output.status else ""
-        if output.status:
-            return False
-        self.visits.append(path)
-        self.shows_all(output.said)
-        return True
-
-    def shows_all(self, said: str) -> None:
-        """Assert that all successful visits are listed in order. Interrupted ones may appear too."""
-        assert [each for each in said.split() if each in self.visits] == self.visits
-
-    def comes_back(self, path: str, within: float = 400) -> None:
-        """Visit the site until it responds."""
-        self._house.until(f"{SITE}/{path} answers", lambda: self.answers(path), within)
-
-    @contextmanager
-    def visited(self) -> Iterator[None]:
-        """Visit continuously in the background, asserting that no database error occurs."""
-        over = Event()
-
-        def visit() -> None:
-            while not over.wait(0.2):
-                self.answers("meanwhile")
-                assert not self.wrong
-
-        with ThreadPoolExecutor() as pool:
-            visiting = pool.submit(visit)
-            try:
-                yield
-            finally:
-                over.set()
-            visiting.result()
 
 
 @pytest.fixture(scope="module")

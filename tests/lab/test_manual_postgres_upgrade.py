@@ -7,101 +7,27 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.lab.image import Image
 from tests.lab.lab import lab
-from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
-from tests.lab.network import MESH
+from tests.lab.mesh import FIRST_NODE, LabMesh
+from tests.lab.postgres_mesh import BEFORE, INIT, MODULE, NEEDS_A_PATH, NEW, OLD, SERVER, both_images, run_sql
 from tests.lab.registry import Registry
-from tests.lab.software import POSTGRES, images
-from tests.real import PROJECT, require
+from tests.lab.software import POSTGRES
 from tests.recipe_runner import recipes
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
-FORGE = (PROJECT / ".venv/forge").resolve()
-ORIGIN = f"ssh://git@{MESH}.13{REPO}"
-INIT = f"""\
-gitmesh init hellas --name hellas --domain example.org --forge bare --origin {ORIGIN} --approve merge \
-    --node delphi --address {MESH}.13
-cd hellas && git init --object-format=sha1 -b main && git remote add origin {ORIGIN}
-gitmesh genesis
-gitmesh node add delphi --on .
-systemctl disable --now gitmesh.timer
-gitmesh assign gitmesh-git delphi --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh
-gitmesh assign postgres delphi --hold mesh-store
-"""
-MODULE, SERVER = "modules/postgres/module.yaml", "hellas.postgres.postgres"
-OLD, NEW = "/var/lib/mesh/postgres/data", "/var/lib/mesh/postgres/data-18"
 BEGIN, UPGRADE, FINISH = (
     each.partition("\n")[2].replace("sparta", FIRST_NODE) for each in recipes()["Upgrade PostgreSQL manually"]
 )
-BEFORE = """\
-CREATE ROLE gitea_a LOGIN PASSWORD 'GMCANARYa';
-CREATE DATABASE "git ea=" OWNER gitea_a;
-CREATE DATABASE first;
-ALTER SYSTEM SET work_mem = '8MB';
-ALTER ROLE ALL SET DateStyle = German;
-ALTER DATABASE postgres SET timezone = 'Asia/Tokyo';
-\\connect "dbname='git ea='"
-SET ROLE gitea_a;
-CREATE TABLE pages AS SELECT 'CREATE ROLE postgres;' AS text;
-"""
-NEEDS_A_PATH = """\
-\\connect first
-CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1';
-CREATE FUNCTION plain(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT same($1)';
-CREATE TABLE words AS SELECT 1 AS one;
-CREATE INDEX ON words (plain(one));
-"""
 NEVER_LOADS = """\
 CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN pg_sleep(600) IS NULL ELSE true END));
 INSERT INTO odd VALUES (1);
 """
 INTERRUPTIONS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
 """The first two run by default. Set GITMESH_BROKEN_UPGRADES=4 to run all."""
-
-
-def later_image(earlier: Image) -> Image:
-    """Return a version 18 image with a different user, the official layout and no extra extensions."""
-    require(
-        (FORGE / "bin/pg_dumpall").exists(), "no PostgreSQL from conda-forge is here (./dev test gets it)"
-    )
-    programs = ("postgres", "initdb", "psql", "pg_dump", "pg_dumpall", "pg_isready", "vacuumdb")
-    paths = [*(f"bin/{each}" for each in programs), "lib/plpgsql.so", "lib/dict_snowball.so"]
-    linked = subprocess.run(["ldd", *paths], cwd=FORGE, capture_output=True, text=True).stdout
-    paths += {f"lib/{each}" for each in re.findall(rf"(\S+) => {re.escape(str(FORGE))}", linked)}
-    for pattern in ("*.*", "extension/plpgsql*", "timezonesets", "tsearch_data", "zoneinfo"):
-        paths += [str(each.relative_to(FORGE)) for each in (FORGE / "share").glob(pattern)]
-    sockets = """echo "unix_socket_directories = '/var/run/postgresql'" >>"$PGDATA/postgresql.conf"\nfi\n"""
-    # The programs have their installation prefix built in, even if the environment was copied since.
-    prefix = Path(subprocess.check_output([FORGE / "bin/pg_config", "--sharedir"], text=True).strip()).parent
-    return Image(
-        programs=("/usr/bin/bash",),
-        copied={f"{prefix}/{each}".lstrip("/"): f"{FORGE}/{each}" for each in paths},
-        files={
-            "docker-entrypoint.sh": earlier.files["docker-entrypoint.sh"].replace("fi\n", sockets),
-            "etc/passwd": "postgres:x:70:70::/var/lib/postgresql:/bin/sh\n",
-        },
-        changes=(
-            *(f"ENV PATH={prefix}/bin:/usr/bin", "ENV PGHOST=/var/run/postgresql", "ENV PG_MAJOR=18"),
-            *("ENV PGDATA=/var/lib/postgresql/18/docker", 'ENTRYPOINT ["/docker-entrypoint.sh"]'),
-        ),
-    )
-
-
-def both_images() -> dict[str, Image]:
-    """Return the old and the new version's image, by name."""
-    debians = images()[POSTGRES]
-    major = debians.packages[0].removeprefix("postgresql-")
-    changes = (*debians.changes, f"ENV PG_MAJOR={major}", "STOPSIGNAL SIGINT")
-    files = {name: each.replace("initdb ", "initdb --no-sync ") for name, each in debians.files.items()}
-    earlier = Image(debians.packages, ("/usr/bin/bash",), files, changes)
-    return {f"library/postgres:{major}.1": earlier, "library/postgres:18.1": later_image(earlier)}
 
 
 @pytest.fixture(scope="module")
@@ -130,15 +56,6 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
 def pull_and_check(house: LabMesh) -> bool:
     house.lab[FIRST_NODE].shell(f"podman healthcheck run {SERVER}; gitmesh pull", check=False)
     return house.stands("postgres@delphi") == "applied"
-
-
-def run_sql(house: LabMesh, statements: str) -> str:
-    """Wait for the server that systemd manages, run the statements, and return their output."""
-    machine = house.lab[FIRST_NODE]
-    ready = f"systemctl -q is-active {SERVER} && podman exec {SERVER} pg_isready -h 127.0.0.1"
-    house.until("it answers", lambda: "accepting" in machine.shell(ready, check=False), within=60)
-    psql = ("psql", "-qtAU", "postgres", "-v", "ON_ERROR_STOP=1")
-    return machine.run("podman", "exec", "-i", SERVER, *psql, given=statements).said
 
 
 def upgrade_error(house: LabMesh) -> str:

@@ -12,12 +12,10 @@ import pytest
 from gitmesh.host.pull.image_check import STATE_FILE
 from tests.apps.images.registry import IMAGES
 from tests.apps.scenarios.registry import AGE_IMAGES
-from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.backup_site import CREDENTIAL, KEYS, RECOVER, STORAGE, backup_site
 from tests.lab.image import Image
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, password_in, run_on_laptop
 from tests.lab.registry import push_image
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, password_in, run_on_laptop
-from tests.lab.test_recover import RECOVER
-from tests.lab.test_replace_server import KEYS
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

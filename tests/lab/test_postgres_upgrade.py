@@ -16,18 +16,9 @@ from tests.host.backup.storage_servers import CREDENTIAL, WEED, seaweedfs_comman
 from tests.lab.lab import Lab, lab
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.network import MESH
+from tests.lab.postgres_mesh import BEFORE, INIT, MODULE, NEEDS_A_PATH, OLD, SERVER, both_images, run_sql
 from tests.lab.registry import Registry
 from tests.lab.software import POSTGRES
-from tests.lab.test_manual_postgres_upgrade import (
-    BEFORE,
-    INIT,
-    MODULE,
-    NEEDS_A_PATH,
-    OLD,
-    SERVER,
-    both_images,
-    run_sql,
-)
 from tests.real import require
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]

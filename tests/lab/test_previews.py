@@ -20,8 +20,8 @@ import pytest
 from tests.apps.wait import wait_until
 from tests.lab.notes_project import build
 from tests.lab.notes_site import notes_site
-from tests.lab.test_quick_start import SECOND, SERVER
-from tests.lab.test_releases import assert_served, start_visitors, summary, visits
+from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
+from tests.lab.quick_start import SECOND, SERVER
 from tests.lab.workstation import Workstation
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

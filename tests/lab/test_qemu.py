@@ -18,8 +18,7 @@ import pytest
 from gitmesh.host.node.wireguard import INTERFACE
 from tests.lab.lab import Lab
 from tests.lab.qemu import debian_with_kernel, move_to_qemu
-from tests.lab.registry import REGISTRY_ADDRESS
-from tests.lab.test_quick_start import (
+from tests.lab.quick_start import (
     ADD,
     LAPTOP,
     SECOND,
@@ -31,6 +30,7 @@ from tests.lab.test_quick_start import (
     run_on_laptop,
     sign_in,
 )
+from tests.lab.registry import REGISTRY_ADDRESS
 
 pytestmark = [
     pytest.mark.system,

@@ -1,58 +1,43 @@
 """Run the README's quick start, from Debian without Python, git or podman to Gitea's sign-in.
 
-Gitea and Caddy come from conda-forge, and pebble issues the certificates. The laptop has a gitmesh wheel on
-the newest Python, with modules that use the lab's registry and authority. The servers run Debian 12 and 13
-with unmodified timers, and each machine is in a separate network. The tests share state and run in order.
+The laptop has a gitmesh wheel on the newest Python. The tests share state and run in order.
 """
 
 from __future__ import annotations
 
 import re
 import shlex
-import shutil
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 
 from gitmesh.app.nodes.install import VENV
 from gitmesh.host.pull.image_check import STATE_FILE
-from tests.lab.debian import bare_debian, offer_packages
-from tests.lab.enclosure import CommandResult
-from tests.lab.lab import Lab, lab
-from tests.lab.mesh import code_blocks, use_image
-from tests.lab.network import FAR, MESH, WORLD
-from tests.lab.registry import Registry
-from tests.lab.software import quick_start_images
-from tests.real import PROJECT, require
-from tests.recipe_runner import recipes, sections
+from tests.lab.lab import Lab
+from tests.lab.mesh import code_blocks
+from tests.lab.network import WORLD
+from tests.lab.quick_start import (
+    ADD,
+    LAPTOP,
+    SECOND,
+    SECOND_SITE,
+    SERVER,
+    SITE,
+    START,
+    boot_machines,
+    password_in,
+    recipe,
+    run_on_laptop,
+    sign_in,
+)
+from tests.real import PROJECT
+from tests.recipe_runner import sections
 from tests.wheel import installed_wheel
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
-SITE, SECOND_SITE = "gitea.example.org", f"gitea-{SECOND}.example.org"
-ACME = f"{MESH}.9"
-START, ADD = code_blocks((PROJECT / "README.md").read_text().partition("## Quick start")[2])[0].splitlines()
-_BROWSER = PROJECT / "tests/lab/programs/sign_in.py"
-_MODULES = PROJECT / "mesh-repo-template/modules"
 
-_LAPTOP = f"""\
-set -e
-cd ~ && ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
-echo 'StrictHostKeyChecking accept-new' > ~/.ssh/config
-printf '%s\\n' '127.0.0.1 localhost' '{WORLD}.7 {SITE} {SECOND_SITE} any-name.example.org' > /etc/hosts
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble \\
-    -addext subjectAltName=IP:{ACME} -keyout pebble.key -out pebble.crt
-echo '{{"pebble": {{"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80,
-    "tlsPort": 443, "certificate": "/root/pebble.crt", "privateKey": "/root/pebble.key"}}}}' > pebble.json
-systemd-run -u pebble -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 pebble -config /root/pebble.json
-curl -sS --retry 30 --retry-all-errors --cacert pebble.crt -o authority.crt https://{ACME}:15000/roots/0
-mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -N --empty-password
-certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
-"""
 _TAR_BACKUP = f"""\
 ssh root@{WORLD}.7 'cd / && exec 9< var/lib/gitmesh && flock 9 &&
   trap "podman unpause --all > /dev/null" EXIT && podman pause --all > /dev/null &&
@@ -60,37 +45,6 @@ ssh root@{WORLD}.7 'cd / && exec 9< var/lib/gitmesh && flock 9 &&
     etc/gitmesh etc/ssh/ssh_host_* srv/git var/lib/gitmesh var/lib/mesh' > ~/first.tar.gz
 """
 """The backup that the documentation of 0.2.0 recommends."""
-
-
-@contextmanager
-def boot_machines(folder: Path, spares: Sequence[str] = (), first: Path | None = None) -> Iterator[Lab]:
-    """Boot two minimal servers and any `spares`, and a laptop with root SSH access to all of them.
-
-    `first` replaces the root filesystem of the first server.
-    """
-    for program in ("pebble", "chromedriver", "certutil"):
-        require(shutil.which(program), f"{program} is not installed")
-    bare = {SERVER: first or bare_debian("bookworm"), SECOND: bare_debian("trixie")}
-    names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
-    for number, name in enumerate(spares, 21):
-        names[name], networks[name], bare[name] = number, WORLD, bare[SECOND if number % 2 else SERVER]
-    with lab(folder, names, bare=bare, networks=networks) as booted:
-        for machine in booted.machines.values():
-            machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # lookups fail immediately
-        laptop = booted[LAPTOP]
-        laptop.shell(_LAPTOP)
-        key = (laptop.home / ".ssh/id_ed25519.pub").read_text()
-        for server in (booted[name] for name in bare):
-            server.run("sh", "-c", "mkdir -p ~/.ssh && cat > ~/.ssh/authorized_keys", given=key)
-            offer_packages(server)
-        modules = shutil.copytree(_MODULES, laptop.home / "modules")
-        images = quick_start_images((laptop.home / "pebble.crt").read_text())
-        for name, reference in Registry(booted).publish_all(images).items():
-            use_image(modules, name, reference)
-        caddy, authority = modules / "caddy/module.yaml", f"acme_ca https://{ACME}:14000/dir"
-        caddy.write_text(caddy.read_text().replace("admin unix/", f"{authority}\n          admin unix/"))
-        laptop.run("mount", "--bind", "/root/modules", str(_MODULES))
-        yield booted
 
 
 @pytest.fixture(scope="module")
@@ -103,12 +57,6 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         yield made
 
 
-def run_on_laptop(booted: Lab, line: str, check: bool = True, within: float = 900) -> CommandResult:
-    """Run a line on the laptop, which trusts the lab's authority."""
-    trust = [f"{each}=/root/authority.crt" for each in ("SSL_CERT_FILE", "CURL_CA_BUNDLE")]
-    return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=within)
-
-
 @pytest.mark.integration
 def test_a_dry_run_leaves_the_machine_bare(booted: Lab) -> None:
     output = run_on_laptop(booted, f"{START} --dry-run").said
@@ -117,23 +65,8 @@ def test_a_dry_run_leaves_the_machine_bare(booted: Lab) -> None:
     assert not found
 
 
-def password_in(said: str) -> str:
-    return str(re.findall(r"^  password +(\S+)$", said, re.MULTILINE)[0])
-
-
 def reveal_password(booted: Lab, node: str) -> str:
     return run_on_laptop(booted, f"cd example && gitmesh reveal gitea@{node}.admin --now --stdout").said
-
-
-def recipe(title: str) -> str:
-    """Return the commands of a how-to recipe."""
-    return recipes()[title][0].removeprefix("# on your machine\n")
-
-
-def sign_in(booted: Lab, site: str, password: str) -> None:
-    """Sign in to Gitea with Chromium."""
-    page = booted[LAPTOP].run("/usr/bin/python3", str(_BROWSER), f"https://{site}", given=password).said
-    assert "admin@noreply.localhost" in page
 
 
 @pytest.mark.integration

@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
-from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.backup_site import CLIENT, CREDENTIAL, RECOVER, STORAGE, backup_site
+from tests.lab.enclosure import in_network_of
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
-from tests.lab.test_forge import in_network_of
-from tests.lab.test_quick_start import (
+from tests.lab.quick_start import (
     LAPTOP,
     SECOND,
     SERVER,
@@ -32,8 +32,6 @@ from tests.lab.test_quick_start import (
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-CLIENT = f"/usr/bin/python3 {PROJECT}/tests/lab/programs/attachments.py"
-RECOVER = recipe("Restore the first node").replace('"$URL"', STORAGE).strip() + " --yes"
 RecordProperty = Callable[[str, object], None]
 
 

@@ -9,9 +9,9 @@ import pytest
 from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
 from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
 from tests.lab.debian import replace_root_login
+from tests.lab.enclosure import in_network_of
 from tests.lab.network import WORLD
-from tests.lab.test_forge import in_network_of
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, run_on_laptop
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 

@@ -17,16 +17,13 @@ from typing import Any
 import pytest
 
 from tests.lab.lab import Lab
-from tests.lab.notes_project import BASE, COMMANDS, build, create_project, module
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
-from tests.real import PROJECT
+from tests.lab.notes_project import COMMANDS, build, create_project, module
+from tests.lab.notes_visitors import FAULTS, assert_served, start_visitors, summary, visits
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 SITES = {SECOND: "notes.example.org", SERVER: "notes-edge.example.org"}
-FAULTS = {4: "migration", 5: "crash", 6: "500"}
-"""The bad versions. The others, from 1 to 9, are good."""
 SYNC = "gitmesh sync --wait 5"
-_VISITOR = PROJECT / "tests/lab/programs/visitor.py"
 
 
 def run(booted: Lab, script: str) -> str:
@@ -44,13 +41,6 @@ def deploy_first_version(booted: Lab) -> None:
         run(booted, f"curl -fsS --retry 8 --retry-all-errors https://{site}/static/admin/css/base.css")
 
 
-def start_visitors(booted: Lab, sites: dict[str, str]) -> None:
-    options = f"--network host -v /root:/root -v {_VISITOR}:/visitor.py:ro -e SSL_CERT_FILE"
-    for node, site in sites.items():
-        run(booted, f"podman run -d --name {node} {options} {BASE} python /visitor.py {site} ~/{node}.jsonl")
-        run(booted, f"timeout 60 sh -c 'until grep -qs quick ~/{node}.jsonl; do sleep 1; done'")
-
-
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
@@ -62,12 +52,6 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
         deploy_first_version(made)
         start_visitors(made, SITES)
         yield made
-
-
-def visits(booted: Lab, node: str) -> list[dict[str, Any]]:
-    """Return the finished requests and WebSocket handshakes."""
-    *lines, _incomplete = (booted[LAPTOP].home / f"{node}.jsonl").read_text().split("\n")
-    return [json.loads(line) for line in lines]
 
 
 def events(booted: Lab, node: str, kind: str) -> list[dict[str, Any]]:
@@ -86,21 +70,6 @@ def serving(booted: Lab, key: str) -> set[Any]:
         assert latest["quick"] == latest["websocket"]
         values.add(latest["quick"][key])
     return values
-
-
-def summary(seen: list[dict[str, Any]]) -> str:
-    parts = []
-    for kind in ("quick", "task", "slow", "websocket"):
-        if seconds := [each["seconds"] for each in seen if each["kind"] == kind]:
-            parts.append(f"{len(seconds)} {kind} (at most {max(seconds):.2f} s)")
-    return ", ".join(parts)
-
-
-def assert_served(seen: list[dict[str, Any]]) -> None:
-    assert seen
-    failures = Counter((each["kind"], each["error"]) for each in seen if "error" in each)
-    assert not failures, failures
-    assert not {each["server"]["version"] for each in seen} & FAULTS.keys()
 
 
 @pytest.fixture(autouse=True)

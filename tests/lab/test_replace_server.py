@@ -19,13 +19,12 @@ from tests.apps.browser import Browser, checked
 from tests.apps.sign_on import PASSWORD, USER, authenticate, post
 from tests.apps.wait import wait_until
 from tests.forge.gitea_server import running_gitea
-from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.backup_site import CLIENT, CREDENTIAL, KEYS, STORAGE, backup_site
 from tests.lab.enclosure import in_network_of
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.network import WORLD
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, SITE, START, password_in, run_on_laptop
-from tests.lab.test_recover import CLIENT
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, START, password_in, run_on_laptop
 from tests.lab.workstation import REPOSITORY, Workstation
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -33,7 +32,6 @@ MEGABYTES = int(os.environ.get("GITMESH_REPLACE_MB", "20"))
 SUCCESSOR, SIGN_ON = "corinth", "sso.example.org"
 FILES = "/var/lib/mesh/gitea/data/files"
 DIGEST = f"cd {FILES} && cat * | sha256sum"
-KEYS = "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
 _PROBE = """\
 while sleep 0.5; do
     curl -fs --max-time 5 "https://$1/api/healthz" | grep -q pass && date +%s.%N

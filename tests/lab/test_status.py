@@ -7,63 +7,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
-from tests.lab.image import Image
-from tests.lab.lab import lab
-from tests.lab.mesh import FIRST_NODE, LabMesh, manual_setup_commands
-from tests.lab.network import MESH
-from tests.lab.registry import REGISTRY_ADDRESS, Registry
-from tests.lab.software import images
+from tests.lab.manual_mesh import NO_AUTHORITY, POSTGRES, deployed_lab, wait_for_causes
+from tests.lab.mesh import FIRST_NODE, LabMesh
+from tests.lab.registry import REGISTRY_ADDRESS
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G10")]
-POSTGRES = "hellas.postgres.postgres"
-NO_AUTHORITY = f"acme_ca https://{MESH}.1:14000/directory"
-"""An ACME server address at which nothing listens."""
 NO_DATABASE = "gitea@delphi has no database"
-
-
-@contextmanager
-def deployed_lab(folder: Path) -> Iterator[LabMesh]:
-    """Deploy a mesh whose Caddy gets no certificate. The file ~/busybox names a spare image."""
-    with lab(folder, {"sparta": 12, FIRST_NODE: 13}, public=FIRST_NODE, quadlet=["sparta"]) as booted:
-        house, lines = LabMesh(booted), manual_setup_commands()
-        house.prepare()
-        with ThreadPoolExecutor() as pool:
-            wanted = images() | {"example/busybox:1": Image(changes=("ENV PATH=/usr/bin",))}
-            published = pool.submit(Registry(booted).publish_all, wanted)
-            house.sh("\n".join(lines[:-1]), folder="~")
-            for name, reference in published.result().items():
-                house.use_image(name, reference)
-        house.file("../busybox").write_text(published.result()["example/busybox:1"])
-        house.fit_caddy()
-        house.edit("modules/caddy/module.yaml", "local_certs", NO_AUTHORITY)
-        house.sh(lines[-1])
-        yield house
 
 
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
     with deployed_lab(tmp_path_factory.mktemp("lab") / "machines") as house:
         yield house
-
-
-def wait_for_causes(house: LabMesh, reasons: dict[str, str]) -> dict[str, str]:
-    """Wait until status reports exactly these reasons, none merely waiting, and return their messages."""
-    found = {}
-
-    def holds() -> bool:
-        found.clear()
-        found.update(house.causes())
-        told = {subject: each["reason"] for subject, each in found.items()}
-        return told == reasons and all(each["severity"] != "waiting" for each in found.values())
-
-    house.until(f"status blames {reasons or 'nobody'}", holds)
-    return {subject: each["text"] for subject, each in found.items()}
 
 
 def test_missing_certificate_is_reported(house: LabMesh) -> None:

@@ -18,10 +18,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.lab.machine import Machine
+from tests.lab.manual_mesh import GITEA, NO_AUTHORITY, POSTGRES, Site, deployed_lab, wait_for_causes
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.quadlet import quadlet
-from tests.lab.test_lifecycle import GITEA, POSTGRES, Site
-from tests.lab.test_status import NO_AUTHORITY, deployed_lab, wait_for_causes
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

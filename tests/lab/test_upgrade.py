@@ -27,7 +27,7 @@ from gitmesh.core.model.format_versions import FORMAT_RELEASES, V0_3
 from tests.forge.gitea_server import wait_for
 from tests.lab.debian import replace_root_login
 from tests.lab.lab import Lab
-from tests.lab.test_quick_start import ACME, LAPTOP, SECOND, SERVER, SITE, START, boot_machines, run_on_laptop
+from tests.lab.quick_start import ACME, LAPTOP, SECOND, SERVER, SITE, START, boot_machines, run_on_laptop
 from tests.years.released_programs import install_release
 
 pytestmark = [pytest.mark.system, pytest.mark.real]

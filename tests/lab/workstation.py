@@ -11,8 +11,8 @@ from tests.apps.bundled import module_folder, select_images
 from tests.forge.gitea_server import SETUP_SCOPES, GiteaServer
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
+from tests.lab.quick_start import LAPTOP, run_on_laptop
 from tests.lab.registry import push_image
-from tests.lab.test_quick_start import LAPTOP, run_on_laptop
 
 REPOSITORY = "acme/mesh"
 _TRUST = '[containers]\nvolumes = ["/etc/authorities.crt:/etc/ssl/certs/ca-certificates.crt:ro"]\n'

@@ -29,6 +29,7 @@ from tests.certificates import self_signed
 from tests.host.adapters.test_edge_options import SESSION, Echo, Edge, SignIn
 from tests.host.server_benches import EdgeBench
 from tests.host.servers import ADDRESS, Server, free_port, newer_caddy_in, temporary_server
+from tests.nginx import server_block
 from tests.real import require
 
 pytestmark = [pytest.mark.integration, pytest.mark.real]
@@ -77,11 +78,6 @@ class Proxied:
             with connection.getresponse() as response:
                 text = response.read().decode()
                 return response.status, json.loads(text) if text.startswith("{") else text, response.headers
-
-
-def server_block(output: str) -> str:
-    (block,) = re.findall(r"(?ms)^server \{.*?^\}", output)
-    return str(block)
 
 
 def nginx_in(ports: dict[str, int], folder: Path) -> Server:

@@ -1,0 +1,119 @@
+"""The machines of the README's quick start: a laptop, and servers with Debian 12 and 13.
+
+Gitea and Caddy come from conda-forge, and pebble issues the certificates. The laptop's modules use the lab's
+registry and authority. The servers have unmodified timers, and each machine is in a separate network.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.lab.debian import bare_debian, offer_packages
+from tests.lab.enclosure import CommandResult
+from tests.lab.lab import Lab, lab
+from tests.lab.machine import Machine
+from tests.lab.mesh import code_blocks, use_image
+from tests.lab.network import FAR, MESH, WORLD
+from tests.lab.registry import Registry
+from tests.lab.software import quick_start_images
+from tests.real import PROJECT, require
+from tests.recipe_runner import recipes
+
+LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
+SITE, SECOND_SITE = "gitea.example.org", f"gitea-{SECOND}.example.org"
+ACME = f"{MESH}.9"
+START, ADD = code_blocks((PROJECT / "README.md").read_text().partition("## Quick start")[2])[0].splitlines()
+_BROWSER = PROJECT / "tests/lab/programs/sign_in.py"
+_MODULES = PROJECT / "mesh-repo-template/modules"
+_LAPTOP = f"""\
+set -e
+cd ~ && ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
+echo 'StrictHostKeyChecking accept-new' > ~/.ssh/config
+printf '%s\\n' '127.0.0.1 localhost' '{WORLD}.7 {SITE} {SECOND_SITE} any-name.example.org' > /etc/hosts
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble \\
+    -addext subjectAltName=IP:{ACME} -keyout pebble.key -out pebble.crt
+echo '{{"pebble": {{"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80,
+    "tlsPort": 443, "certificate": "/root/pebble.crt", "privateKey": "/root/pebble.key"}}}}' > pebble.json
+systemd-run -u pebble -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 pebble -config /root/pebble.json
+curl -sS --retry 30 --retry-all-errors --cacert pebble.crt -o authority.crt https://{ACME}:15000/roots/0
+mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -N --empty-password
+certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
+"""
+# A lab machine's network namespace survives a shutdown.
+_RESET_KERNEL = """\
+nft flush ruleset
+echo 0 > /proc/sys/net/ipv6/conf/all/forwarding
+for each in $(grep -lx 2 /proc/sys/net/ipv6/conf/*/accept_ra); do echo 1 > $each; done
+"""
+
+
+@contextmanager
+def boot_machines(folder: Path, spares: Sequence[str] = (), first: Path | None = None) -> Iterator[Lab]:
+    """Boot two minimal servers and any `spares`, and a laptop with root SSH access to all of them.
+
+    `first` replaces the root filesystem of the first server.
+    """
+    for program in ("pebble", "chromedriver", "certutil"):
+        require(shutil.which(program), f"{program} is not installed")
+    bare = {SERVER: first or bare_debian("bookworm"), SECOND: bare_debian("trixie")}
+    names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
+    for number, name in enumerate(spares, 21):
+        names[name], networks[name], bare[name] = number, WORLD, bare[SECOND if number % 2 else SERVER]
+    with lab(folder, names, bare=bare, networks=networks) as booted:
+        for machine in booted.machines.values():
+            machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # lookups fail immediately
+        laptop = booted[LAPTOP]
+        laptop.shell(_LAPTOP)
+        key = (laptop.home / ".ssh/id_ed25519.pub").read_text()
+        for server in (booted[name] for name in bare):
+            server.run("sh", "-c", "mkdir -p ~/.ssh && cat > ~/.ssh/authorized_keys", given=key)
+            offer_packages(server)
+        modules = shutil.copytree(_MODULES, laptop.home / "modules")
+        images = quick_start_images((laptop.home / "pebble.crt").read_text())
+        for name, reference in Registry(booted).publish_all(images).items():
+            use_image(modules, name, reference)
+        caddy, authority = modules / "caddy/module.yaml", f"acme_ca https://{ACME}:14000/dir"
+        caddy.write_text(caddy.read_text().replace("admin unix/", f"{authority}\n          admin unix/"))
+        laptop.run("mount", "--bind", "/root/modules", str(_MODULES))
+        yield booted
+
+
+def run_on_laptop(booted: Lab, line: str, check: bool = True, within: float = 900) -> CommandResult:
+    """Run a line on the laptop, which trusts the lab's authority."""
+    trust = [f"{each}=/root/authority.crt" for each in ("SSL_CERT_FILE", "CURL_CA_BUNDLE")]
+    return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=within)
+
+
+def password_in(said: str) -> str:
+    return str(re.findall(r"^  password +(\S+)$", said, re.MULTILINE)[0])
+
+
+def recipe(title: str) -> str:
+    """Return the commands of a how-to recipe."""
+    return recipes()[title][0].removeprefix("# on your machine\n")
+
+
+def sign_in(booted: Lab, site: str, password: str) -> None:
+    """Sign in to Gitea with Chromium."""
+    page = booted[LAPTOP].run("/usr/bin/python3", str(_BROWSER), f"https://{site}", given=password).said
+    assert "admin@noreply.localhost" in page
+
+
+def reboot(booted: Lab, machine: Machine) -> None:
+    """Reboot without the pull, so that the units alone must restore the services."""
+    machine.shell("systemctl disable gitmesh.timer gitmesh.service; systemctl poweroff", check=False)
+    deadline = time.monotonic() + 120
+    while machine.is_on and time.monotonic() < deadline:
+        time.sleep(0.5)
+    machine.cut_power()
+    booted.network.run(machine.name, "sh", "-ec", _RESET_KERNEL)
+    machine.boot()
+
+
+def in_clone(booted: Lab, line: str) -> str:
+    return run_on_laptop(booted, f"cd example && {line}").said
