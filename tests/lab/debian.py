@@ -12,15 +12,16 @@ from pathlib import Path
 
 from gitmesh.app.nodes.install import PACKAGES, USERSPACE_WIREGUARD
 from gitmesh.build_info import LOCK_FILE
+from tests.lab.cache import CACHE, built_once, cache_key
 from tests.lab.enclosure import PATH
 from tests.lab.machine import Machine
 from tests.real import PROJECT, require
 
-CACHE = PROJECT / ".venv/bare"
 _WANTED = (*PACKAGES, USERSPACE_WIREGUARD)
 # pip would evaluate the markers for this Python instead of the machine's, so offer every package.
 _LOCKED = re.sub(rb" ;.*(?= \\)", b"", (PROJECT / LOCK_FILE).read_bytes())
 _OFFERED = sha256(" ".join(_WANTED).encode() + _LOCKED).hexdigest()[:12]
+_ENVIRONMENT = {**os.environ, "PATH": PATH}
 _PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
 
 # Lab machines need runc because they cannot run podman's default, crun.
@@ -65,6 +66,24 @@ def bare_debian(release: str) -> Path:
     return CACHE / release / "root"
 
 
+def debian_with(release: str, packages: Sequence[str]) -> Path:
+    """Return a root filesystem of the release on which systemd and `packages` are installed."""
+    bare = bare_debian(release)
+
+    def build(root: Path) -> None:
+        options = ("--quiet", "--variant=minbase", f"--include={','.join(('systemd-sysv', *packages))}")
+        command = ["mmdebstrap", *options, release, root, bare / "etc/apt/sources.list"]
+        done = subprocess.run(command, env=_ENVIRONMENT, input="", capture_output=True, text=True)
+        require(done.returncode == 0, f"cannot build Debian {release}: {done.stderr.strip()}")
+
+    return built_once(bare.with_name(f"root-{cache_key(*packages)}"), build)
+
+
+def node_debian(release: str) -> Path:
+    """Return a root filesystem that already has the packages which gitmesh would install."""
+    return debian_with(release, ("runc", *_WANTED))
+
+
 def install_packages(machine: Machine, *packages: str) -> None:
     """Install further packages on one booted bare machine."""
     folder = machine.debian.with_name("+".join(packages))
@@ -87,7 +106,7 @@ def _fetch(release: str, folder: str, packages: Sequence[str], requirements: byt
     (CACHE / release).mkdir(parents=True, exist_ok=True)
     result = subprocess.run(
         ["sh", "-c", _FETCH, "sh", folder, sys.executable, release, _PYTHONS[release], *packages],
-        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=requirements, capture_output=True,
+        cwd=CACHE / release, env=_ENVIRONMENT, input=requirements, capture_output=True,
     )  # fmt: skip
     require(result.returncode == 0, f"no bare Debian could be made: {result.stderr.decode().strip()}")
 

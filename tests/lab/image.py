@@ -8,10 +8,12 @@ import os
 import subprocess
 import tarfile
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import Any
+
+from tests.lab.cache import CACHE, built_once, cache_key
 
 _ALWAYS = ("/usr/bin/dash", "/usr/bin/busybox", "/usr/bin/env", "/usr/bin/id", "/usr/bin/locale")
 _LEFT_OUT = ("/usr/share/doc/", "/usr/share/man/", "/usr/share/locale/", "/usr/include/", "/bitcode/")
@@ -69,11 +71,26 @@ class Image:
     def write(self, folder: Path) -> str:
         """Write the image in skopeo's `dir:` format, and return its digest.
 
-        The layer is uncompressed, because compression would dominate the run time.
+        The layer is a link into the cache. It is uncompressed, because unpacking would dominate each pull.
         """
+        cached = built_once(CACHE / "images" / self._layer_key(), self._build_layer)
+        layer = json.loads((cached / "descriptor").read_text())
+        name = layer["digest"].removeprefix("sha256:")
         folder.mkdir()
+        (folder / name).symlink_to(cached / name)
+        return write_manifest(folder, [layer], self.changes)
+
+    def _layer_key(self) -> str:
+        """Return a hash that changes with this description, the host's software or this module."""
+        copied = [Path(each).resolve() for each in self.copied.values()]
+        contents = [file for each in copied for file in sorted(each.rglob("*")) if file.is_file()]
+        sources = (Path("/var/lib/dpkg/status"), *map(Path, self.programs), *copied, *contents)
+        versions = [(each.stat().st_size, each.stat().st_mtime_ns) for each in sources if each.exists()]
+        return cache_key(replace(self, changes=()), versions, Path(__file__).read_text())
+
+    def _build_layer(self, folder: Path) -> None:
         self.write_root(folder / "layer")
-        return write_manifest(folder, [store_blob(folder / "layer", "layer.v1.tar")], self.changes)
+        (folder / "descriptor").write_text(json.dumps(store_blob(folder / "layer", "layer.v1.tar")))
 
     def write_root(self, tar: Path) -> None:
         """Write the root filesystem as a tar file for `podman import`."""

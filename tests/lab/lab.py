@@ -40,6 +40,13 @@ class Lab:
         """Run a host program as an external client."""
         return self.network.run(OUTSIDE, *command, check=check)
 
+    def save(self, snapshot: Path) -> None:
+        """Power off all machines, and archive them in the folder `snapshot`."""
+        with ThreadPoolExecutor() as together:
+            list(together.map(Machine.power_off, self.machines.values()))
+        for name, machine in self.machines.items():
+            machine.save(snapshot / f"{name}.tar")
+
 
 @contextmanager
 def lab(
@@ -50,6 +57,7 @@ def lab(
     origin: str = "",
     bare: Mapping[str, Path] | None = None,
     networks: Mapping[str, str] | None = None,
+    snapshot: Path | None = None,
 ) -> Iterator[Lab]:
     """Boot a machine for each entry of `names`, which gives the last octet of its address.
 
@@ -60,11 +68,14 @@ def lab(
     The SSH server of the `origin` machine gets a separate namespace and address, so that this machine also
     reaches git over the network.
 
+    Machines that `Lab.save` archived in `snapshot` boot with the files that they had then.
+
     On exit, everything stops and `folder` is removed.
     """
     for program in _PROGRAMS:
         require(shutil.which(program, path="/usr/sbin:/sbin:/usr/bin:/bin"), f"{program} is not installed")
     addresses = {name: f"{(networks or {}).get(name, MESH)}.{number}" for name, number in names.items()}
+    archives = {each.stem: each for each in snapshot.iterdir()} if snapshot else {}
     try:
         with enclosure() as around:
             network = Network(around)
@@ -83,7 +94,7 @@ def lab(
                 machines[name] = Machine(name, around, folder / name, hosts, generator, ssh)
                 if bare and name in bare:
                     machines[name] = replace(machines[name], debian=bare[name], size="4g")
-                machines[name].install()
+                machines[name].install(archives.get(name))
             if networks:
                 network.route(addresses)
             with ThreadPoolExecutor() as together:

@@ -43,15 +43,17 @@ StandardOutput=null
 """A service that runs health checks, because conda-forge's podman lacks systemd timer support."""
 _HELPERS = 'helper_binaries_dir = ["{0}/lib/podman", "/usr/lib/podman"]\nconmon_path = ["/usr/bin/conmon"]\n'
 
+_TAR = "tar --numeric-owner --xattrs --xattrs-include='*' --sparse"
 # Remove the host's boot services and local configuration.
-_INSTALL = """\
+_INSTALL = f"""\
 set -eu
 mkdir -p "$1/overlay" "$1/root" "$1/containers"
 mkdir -m 711 "$1/home"
 mount -t tmpfs -o "size=$2" tmpfs "$1/overlay"
 mkdir "$1/overlay/upper" "$1/overlay/work"
+test -z "$4" || {_TAR} -C "$1" -xf "$4"
 mount -t overlay overlay -o "lowerdir=$3,upperdir=$1/overlay/upper,workdir=$1/overlay/work" "$1/root"
-test "$3" = / || exit 0
+test "$3" = / && test -z "$4" || exit 0
 cd "$1/root"
 rm -rf etc/systemd/system/* etc/rc[0-9S].d/* etc/cron* etc/containers etc/gitconfig
 rm -rf etc/gitmesh var/lib/gitmesh var/lib/mesh var/log/journal
@@ -97,17 +99,12 @@ class Machine:
         """The host path of the machine's /root."""
         return self.folder / "home"
 
-    def install(self) -> None:
-        """Create the machine's filesystem without booting it."""
-        self.enclosure.run(
-            "sh",
-            "-c",
-            _INSTALL,
-            "sh",
-            str(self.folder),
-            self.size,
-            str(self.debian),
-        )
+    def install(self, archive: Path | None = None) -> None:
+        """Create the machine's filesystem without booting it. `archive` is the result of `save`."""
+        arguments = (self.folder, self.size, self.debian, archive or "")
+        self.enclosure.run("sh", "-c", _INSTALL, "sh", *map(str, arguments))
+        if archive:
+            return
         names = "".join(f"{address} {name}\n" for name, address in self.hosts.items())
         for path, text in {
             "etc/hostname": f"{self.name}\n",
@@ -129,6 +126,11 @@ class Machine:
         program.symlink_to(PROJECT / ".venv/bin/gitmesh")
         if self.quadlet is not None:
             self.add_quadlet(self.quadlet)
+
+    def save(self, archive: Path) -> None:
+        """Archive everything that the machine has written. It must be off."""
+        script = f'{_TAR} -C "$1" -cf "$2" overlay/upper containers home'
+        self.enclosure.run("sh", "-c", script, "sh", str(self.folder), str(archive))
 
     def add_quadlet(self, generator: Path) -> None:
         """Install the Quadlet generator, as a Debian upgrade would."""
@@ -186,6 +188,12 @@ class Machine:
         self._booted.wait(timeout=120)
         self.boot()
 
+    def power_off(self) -> None:
+        """Shut down cleanly."""
+        assert self._booted is not None
+        self.run("systemctl", "poweroff", check=False)
+        self._booted.wait(timeout=120)
+
     def cut_power(self) -> None:
         """Kill all of the machine's processes immediately."""
         assert self._booted is not None
@@ -206,7 +214,7 @@ class Machine:
                 output = self.run("systemctl", "is-system-running", check=False).said.strip()
                 if output in ("running", "degraded"):
                     return
-            time.sleep(0.1)
+            time.sleep(0.25)
         console = (self.folder / "console").read_text(errors="replace")
         pytest.fail(f"{self.name} did not boot: {output}\n{console[-3000:]}")
 

@@ -51,7 +51,7 @@ _BUCKET_SETTINGS = """\
 
 def module() -> str:
     """Return the guide's module with the lab's registry, a shorter schedule and a job for Alembic."""
-    text = _MODULE.replace("at: daily", "at: '*:0/5'")
+    text = _MODULE.replace("at: daily", "at: '*:0/2'")
     return text + "  alembic: {at: release, like: web, command: [alembic, upgrade, head]}\n"
 
 

@@ -9,15 +9,17 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
+
+import pytest
 
 from tests.forge.gitea_server import running_gitea
-from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.backup_site import CREDENTIAL, STORAGE, serve_storage
 from tests.lab.enclosure import in_network_of
 from tests.lab.machine import Machine
 from tests.lab.network import WORLD
 from tests.lab.notes_project import build, create_project, module_with_bucket
-from tests.lab.quick_start import SECOND, SERVER, START, run_on_laptop
+from tests.lab.quick_start import SECOND, SERVER
+from tests.lab.snapshots import add_second_node, started_mesh
 from tests.lab.workstation import Workstation
 
 
@@ -37,13 +39,11 @@ def publish_images(operator: Workstation) -> None:
         build(operator.laptop, version)
 
 
-def create_mesh(operator: Workstation) -> None:
+def configure_mesh(operator: Workstation) -> None:
     for node in (SERVER, SECOND):
         ignore_memory_limits(operator.lab[node])
     operator.serve_dns(operator.lab[SERVER])
-    run_on_laptop(operator.lab, f"{START} --isolation enforce --yes")
-    operator.run("git config user.name operator && git config user.email operator@example.org")
-    operator.run(f"gitmesh node add {SECOND} --on root@{operator.lab.addresses[SECOND]} --yes")
+    serve_storage(operator.lab)
     operator.run(f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} --wait 0")
 
 
@@ -55,12 +55,12 @@ def deploy_production(operator: Workstation) -> None:
 
 
 @contextmanager
-def notes_site(folder: Path) -> Iterator[Workstation]:
+def notes_site(temporary: pytest.TempPathFactory) -> Iterator[Workstation]:
     """Boot the machines and deploy version 1. The registry also has version 2."""
-    with backup_site(folder, spares=()) as lab:
+    with started_mesh(temporary, add_second_node) as lab:
         operator = Workstation(lab)
         publish_images(operator)
-        create_mesh(operator)
+        configure_mesh(operator)
         deploy_production(operator)
         with in_network_of(operator.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
             operator.move_to_forge(forge)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections import Counter
 from typing import Any
 
@@ -11,17 +12,16 @@ from tests.lab.notes_project import BASE
 from tests.lab.quick_start import LAPTOP, run_on_laptop
 from tests.real import PROJECT
 
-FAULTS = {4: "migration", 5: "crash", 6: "500"}
-"""The bad versions. The others, from 1 to 9, are good."""
+RATE = int(os.environ.get("GITMESH_LOAD", "4"))
+"""The requests per second to each site."""
 _VISITOR = PROJECT / "tests/lab/programs/visitor.py"
 
 
 def start_visitors(booted: Lab, sites: dict[str, str]) -> None:
     options = f"--network host -v /root:/root -v {_VISITOR}:/visitor.py:ro -e SSL_CERT_FILE"
     for node, site in sites.items():
-        run_on_laptop(
-            booted, f"podman run -d --name {node} {options} {BASE} python /visitor.py {site} ~/{node}.jsonl"
-        )
+        visit = f"python /visitor.py {site} ~/{node}.jsonl {RATE}"
+        run_on_laptop(booted, f"podman run -d --name {node} {options} {BASE} {visit}")
         run_on_laptop(booted, f"timeout 60 sh -c 'until grep -qs quick ~/{node}.jsonl; do sleep 1; done'")
 
 
@@ -43,4 +43,3 @@ def assert_served(seen: list[dict[str, Any]]) -> None:
     assert seen
     failures = Counter((each["kind"], each["error"]) for each in seen if "error" in each)
     assert not failures, failures
-    assert not {each["server"]["version"] for each in seen} & FAULTS.keys()

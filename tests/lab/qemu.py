@@ -8,33 +8,19 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 import time
-from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
 from gitmesh.app.nodes.install import PACKAGES
-from tests.lab.debian import bare_debian
-from tests.lab.enclosure import PATH
+from tests.lab.debian import debian_with
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
 from tests.real import require
 
 _QEMU = "qemu-system-x86_64"
 _BOOT_SECONDS = 600
-# No container runtime is listed, so that apt selects the same one as on a user's server.
-_INSTALLED = ",".join(("systemd-sysv", "linux-image-cloud-amd64", "apparmor", *PACKAGES))
-_BUILD = """\
-set -eu
-root=$1 packages=$2 sources=$3
-exec 9> "$root.lock" && flock 9
-test ! -e "$root" || exit 0
-rm -rf "$root.new"
-mmdebstrap --quiet --variant=minbase --include="$packages" trixie "$root.new" "$sources"
-mv "$root.new" "$root"
-"""
 _KERNEL_OPTIONS = (
     "root=/dev/vda rw console=ttyS0 net.ifnames=0 tsc=reliable "
     # Hardening is expensive to emulate. With random addresses, QEMU cannot reuse translated libraries.
@@ -54,12 +40,8 @@ def debian_with_kernel() -> Path:
     """Return a cached Debian 13 root filesystem with a kernel, AppArmor and the packages of a node."""
     require(os.uname().machine == "x86_64", "the emulated machine needs an x86-64 host")
     require(shutil.which(_QEMU), f"{_QEMU} is not installed")
-    bare = bare_debian("trixie")
-    root = bare.with_name(f"kernel-{sha256(_INSTALLED.encode()).hexdigest()[:12]}")
-    build = ["sh", "-c", _BUILD, "sh", str(root), _INSTALLED, str(bare / "etc/apt/sources.list")]
-    done = subprocess.run(build, env={**os.environ, "PATH": PATH}, input="", capture_output=True, text=True)
-    require(done.returncode == 0, f"cannot build a Debian with a kernel: {done.stderr.strip()}")
-    return root
+    # No container runtime is listed, so that apt selects the same one as on a user's server.
+    return debian_with("trixie", ("linux-image-cloud-amd64", "apparmor", *PACKAGES))
 
 
 def move_to_qemu(booted: Lab, name: str, memory_mib: int) -> None:

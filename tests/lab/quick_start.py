@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import re
 import shutil
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.lab.debian import bare_debian, offer_packages
-from tests.lab.enclosure import CommandResult
+from tests.lab.cache import CACHE, built_once, cache_key
+from tests.lab.debian import node_debian, offer_packages
+from tests.lab.enclosure import CommandResult, run_on_host
 from tests.lab.lab import Lab, lab
 from tests.lab.machine import Machine
 from tests.lab.mesh import code_blocks, use_image
@@ -28,20 +28,25 @@ LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
 SITE, SECOND_SITE = "gitea.example.org", f"gitea-{SECOND}.example.org"
 ACME = f"{MESH}.9"
 START, ADD = code_blocks((PROJECT / "README.md").read_text().partition("## Quick start")[2])[0].splitlines()
+TRUST = [f"{each}=/root/authority.crt" for each in ("SSL_CERT_FILE", "CURL_CA_BUNDLE")]
 _BROWSER = PROJECT / "tests/lab/programs/sign_in.py"
 _MODULES = PROJECT / "mesh-repo-template/modules"
+_CERTIFICATE = f"""\
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -days 36500 \\
+    -addext subjectAltName=IP:{ACME} -keyout "$1/pebble.key" -out "$1/pebble.crt"
+"""
+"""The certificate of pebble's API. It is cached, because Caddy's image contains it."""
 _LAPTOP = f"""\
 set -e
-cd ~ && ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
+cd ~ && cp "$1"/pebble.* .
+test -e .ssh/id_ed25519 || ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
 echo 'StrictHostKeyChecking accept-new' > ~/.ssh/config
 printf '%s\\n' '127.0.0.1 localhost' '{WORLD}.7 {SITE} {SECOND_SITE} any-name.example.org' > /etc/hosts
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble \\
-    -addext subjectAltName=IP:{ACME} -keyout pebble.key -out pebble.crt
 echo '{{"pebble": {{"listenAddress": ":14000", "managementListenAddress": ":15000", "httpPort": 80,
     "tlsPort": 443, "certificate": "/root/pebble.crt", "privateKey": "/root/pebble.key"}}}}' > pebble.json
 systemd-run -u pebble -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 pebble -config /root/pebble.json
 curl -sS --retry 30 --retry-all-errors --cacert pebble.crt -o authority.crt https://{ACME}:15000/roots/0
-mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -N --empty-password
+rm -rf .pki && mkdir -p .pki/nssdb && certutil -d sql:.pki/nssdb -N --empty-password
 certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
 """
 # A lab machine's network namespace survives a shutdown.
@@ -53,40 +58,59 @@ for each in $(grep -lx 2 /proc/sys/net/ipv6/conf/*/accept_ra); do echo 1 > $each
 
 
 @contextmanager
-def boot_machines(folder: Path, spares: Sequence[str] = (), first: Path | None = None) -> Iterator[Lab]:
-    """Boot two minimal servers and any `spares`, and a laptop with root SSH access to all of them.
+def boot_machines(
+    folder: Path,
+    spares: Sequence[str] = (),
+    *,
+    systems: Mapping[str, Path] | None = None,
+    snapshot: Path | None = None,
+) -> Iterator[Lab]:
+    """Boot two servers and any `spares`, and a laptop with root SSH access to all of them.
 
-    `first` replaces the root filesystem of the first server.
+    The servers have Debian's packages for a node, but no gitmesh. `systems` replaces their root filesystems.
     """
     for program in ("pebble", "chromedriver", "certutil"):
         require(shutil.which(program), f"{program} is not installed")
-    bare = {SERVER: first or bare_debian("bookworm"), SECOND: bare_debian("trixie")}
+    servers = {SERVER: node_debian("bookworm"), SECOND: node_debian("trixie")}
     names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
     for number, name in enumerate(spares, 21):
-        names[name], networks[name], bare[name] = number, WORLD, bare[SECOND if number % 2 else SERVER]
-    with lab(folder, names, bare=bare, networks=networks) as booted:
+        names[name], networks[name], servers[name] = number, WORLD, servers[SECOND if number % 2 else SERVER]
+    servers.update(systems or {})
+    with lab(folder, names, bare=servers, networks=networks, snapshot=snapshot) as booted:
         for machine in booted.machines.values():
             machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # lookups fail immediately
-        laptop = booted[LAPTOP]
-        laptop.shell(_LAPTOP)
-        key = (laptop.home / ".ssh/id_ed25519.pub").read_text()
-        for server in (booted[name] for name in bare):
+        _set_up_laptop(booted[LAPTOP])
+        key = (booted[LAPTOP].home / ".ssh/id_ed25519.pub").read_text()
+        for server in (booted[name] for name in servers):
             server.run("sh", "-c", "mkdir -p ~/.ssh && cat > ~/.ssh/authorized_keys", given=key)
             offer_packages(server)
-        modules = shutil.copytree(_MODULES, laptop.home / "modules")
-        images = quick_start_images((laptop.home / "pebble.crt").read_text())
-        for name, reference in Registry(booted).publish_all(images).items():
-            use_image(modules, name, reference)
-        caddy, authority = modules / "caddy/module.yaml", f"acme_ca https://{ACME}:14000/dir"
-        caddy.write_text(caddy.read_text().replace("admin unix/", f"{authority}\n          admin unix/"))
-        laptop.run("mount", "--bind", "/root/modules", str(_MODULES))
+        _offer_modules(booted)
         yield booted
+
+
+def _set_up_laptop(laptop: Machine) -> None:
+    def create_certificate(folder: Path) -> None:
+        run_on_host(["sh", "-c", _CERTIFICATE, "sh", str(folder)])
+
+    certificate = built_once(CACHE / f"pebble-{cache_key(_CERTIFICATE)}", create_certificate)
+    laptop.run("sh", "-c", _LAPTOP, "sh", str(certificate))
+
+
+def _offer_modules(booted: Lab) -> None:
+    """Make the laptop's template modules use the lab's registry and authority."""
+    laptop = booted[LAPTOP]
+    modules = shutil.copytree(_MODULES, laptop.home / "modules", dirs_exist_ok=True)
+    images = quick_start_images((laptop.home / "pebble.crt").read_text())
+    for name, reference in Registry(booted).publish_all(images).items():
+        use_image(modules, name, reference)
+    caddy, authority = modules / "caddy/module.yaml", f"acme_ca https://{ACME}:14000/dir"
+    caddy.write_text(caddy.read_text().replace("admin unix/", f"{authority}\n          admin unix/"))
+    laptop.run("mount", "--bind", "/root/modules", str(_MODULES))
 
 
 def run_on_laptop(booted: Lab, line: str, check: bool = True, within: float = 900) -> CommandResult:
     """Run a line on the laptop, which trusts the lab's authority."""
-    trust = [f"{each}=/root/authority.crt" for each in ("SSL_CERT_FILE", "CURL_CA_BUNDLE")]
-    return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=within)
+    return booted[LAPTOP].run("env", *TRUST, "bash", "-c", f"cd ~ && {line}", check=check, within=within)
 
 
 def password_in(said: str) -> str:
@@ -106,10 +130,8 @@ def sign_in(booted: Lab, site: str, password: str) -> None:
 
 def reboot(booted: Lab, machine: Machine) -> None:
     """Reboot without the pull, so that the units alone must restore the services."""
-    machine.shell("systemctl disable gitmesh.timer gitmesh.service; systemctl poweroff", check=False)
-    deadline = time.monotonic() + 120
-    while machine.is_on and time.monotonic() < deadline:
-        time.sleep(0.5)
+    machine.shell("systemctl disable gitmesh.timer gitmesh.service", check=False)
+    machine.power_off()
     machine.cut_power()
     booted.network.run(machine.name, "sh", "-ec", _RESET_KERNEL)
     machine.boot()

@@ -18,22 +18,12 @@ import pytest
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
-from tests.lab.mesh import code_blocks
-from tests.lab.quick_start import (
-    ADD,
-    LAPTOP,
-    SECOND,
-    SERVER,
-    SITE,
-    START,
-    boot_machines,
-    password_in,
-    run_on_laptop,
-)
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, in_clone, password_in, run_on_laptop
+from tests.lab.snapshots import add_second_node, started_mesh
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
-MEGABYTES = int(os.environ.get("GITMESH_MOVE_MB", "2000"))
+MEGABYTES = int(os.environ.get("GITMESH_MOVE_MB", "20"))
 API = f"https://{SITE}/api/v1"
 REPOSITORY = f"{API}/repos/admin/moving"
 FILES = "/var/lib/mesh/gitea/data/files"
@@ -49,10 +39,8 @@ done > /run/memory
 
 
 def set_up(booted: Lab) -> None:
-    password = password_in(run_on_laptop(booted, f"{START} --isolation enforce --yes && {ADD} --yes").said)
+    password = password_in(in_clone(booted, f"gitmesh add gitea --node {SERVER} --yes"))
     booted[LAPTOP].run("tee", "/root/.netrc", given=f"machine {SITE} login admin password {password}\n")
-    join = code_blocks((PROJECT / "docs/tutorial/second-node.md").read_text())[0].splitlines()[0]
-    run_on_laptop(booted, f"cd example && echo y | script -qec '{join}' /dev/null")
     # Postpone the controller's timer, so that only the end of a transfer can trigger its record.
     timer = "/run/systemd/system/example.gitmesh-controller.deploy.job.timer.d"
     booted[SERVER].shell(
@@ -65,7 +53,7 @@ def set_up(booted: Lab) -> None:
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+    with started_mesh(tmp_path_factory, add_second_node) as made:
         set_up(made)
         yield made
 

@@ -22,6 +22,7 @@ from tests.lab.network import MESH
 pytestmark = [pytest.mark.system, pytest.mark.real]
 APP, CONTAINER = "notes@athens", "hellas.notes.notes"
 DATA = "/root/notes"
+MEGABYTES = int(os.environ.get("GITMESH_BACKUP_MB", "60"))
 MODULE = """\
 module: notes
 requires:
@@ -187,7 +188,7 @@ def test_memory_does_not_grow_with_the_data(house: LabMesh, record_property: Cal
     plain = f"RESTIC_PASSWORD=plain {RESTIC} --repo {URL}/plain"
     athens.shell(f"{plain} init")
     pg_dump = f"podman exec {CONTAINER} sh -c 'PGPASSWORD=$(cat /password) pg_dump' > /root/plain.sql"
-    for megabytes in (20, int(os.environ.get("GITMESH_BACKUP_MB", "1000"))):
+    for megabytes in (20, MEGABYTES):
         athens.shell(
             f"head -c {megabytes}M /dev/urandom | split -b 200K -a 4 - {DATA}/{megabytes}-; sync -f {DATA}"
         )

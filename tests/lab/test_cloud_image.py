@@ -17,7 +17,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.debian import install_packages
+from tests.lab.debian import bare_debian, install_packages
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.network import FAR, WORLD
@@ -108,7 +108,8 @@ until test -e /run/apt-locked; do sleep 1; done
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines", [OUTSIDER]) as made:
+    bare = {SERVER: bare_debian("bookworm"), OUTSIDER: bare_debian("trixie")}
+    with boot_machines(tmp_path_factory.mktemp("lab") / "machines", [OUTSIDER], systems=bare) as made:
         install_packages(made[SERVER], "sudo", "ufw", "systemd-resolved")
         made[SERVER].shell(_LIKE_UBUNTU)
         made[LAPTOP].shell('mount --bind /dev/null "$(command -v skopeo)"')

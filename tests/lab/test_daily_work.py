@@ -16,16 +16,8 @@ import pytest
 
 from tests.lab.everyday_changes import check_everyday_changes, publish_patch
 from tests.lab.lab import Lab
-from tests.lab.quick_start import (
-    LAPTOP,
-    SECOND,
-    SECOND_SITE,
-    SERVER,
-    SITE,
-    START,
-    boot_machines,
-    run_on_laptop,
-)
+from tests.lab.quick_start import LAPTOP, SECOND, SECOND_SITE, SERVER, SITE, run_on_laptop
+from tests.lab.snapshots import started_mesh
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -37,9 +29,7 @@ _LOAD = PROJECT / "tests/lab/programs/request_load.py"
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
-        run_on_laptop(made, f"{START} --isolation enforce --yes")
-        run(made, "git config user.name operator && git config user.email operator@example.org")
+    with started_mesh(tmp_path_factory) as made:
         yield made
 
 

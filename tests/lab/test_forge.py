@@ -20,7 +20,9 @@ from tests.lab.enclosure import in_network_of
 from tests.lab.everyday_changes import check_everyday_changes
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
-from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
+from tests.lab.snapshots import started_mesh
+from tests.lab.variants import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 REPOSITORY = "acme/mesh"
@@ -58,17 +60,16 @@ class Scene:
 
 @pytest.fixture(scope="module")
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
-    folder = tmp_path_factory.mktemp("lab")
+    jobs = tmp_path_factory.mktemp("lab") / "jobs"
     with (
-        boot_machines(folder / "machines") as lab,
+        started_mesh(tmp_path_factory) as lab,
         in_network_of(lab.network.enclosure.first),
         running_gitea(f"{WORLD}.1") as gitea,
     ):
         (lab[LAPTOP].home / "token").write_text(gitea.create_token(*SETUP_SCOPES))
         (lab[LAPTOP].home / "status-token").write_text(gitea.create_token("write:repository"))
-        run_on_laptop(lab, f"{START} --isolation enforce --yes")
         # The lab has no package index, so jobs use the gitmesh under test.
-        yield Scene(lab, gitea, ActionsRunner(gitea, folder / "jobs", skip=["Install gitmesh"]))
+        yield Scene(lab, gitea, ActionsRunner(gitea, jobs, skip=["Install gitmesh"]))
 
 
 def test_one_command_migrates_without_a_restart(scene: Scene, record_property: Record) -> None:
@@ -117,6 +118,7 @@ def test_good_pull_request_runs_and_shows_its_status(scene: Scene, record_proper
     scene.run("gitmesh audit")
 
 
+@soak_only
 def test_each_everyday_change_takes_one_command_and_a_merge(scene: Scene) -> None:
     styles = cycle(("merge", "squash"))
 

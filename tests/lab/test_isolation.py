@@ -22,17 +22,9 @@ from tests.lab.enclosure import in_network_of
 from tests.lab.image import Image
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
-from tests.lab.quick_start import (
-    LAPTOP,
-    SECOND,
-    SECOND_SITE,
-    SERVER,
-    SITE,
-    START,
-    boot_machines,
-    run_on_laptop,
-)
+from tests.lab.quick_start import LAPTOP, SECOND, SECOND_SITE, SERVER, SITE, run_on_laptop
 from tests.lab.registry import REGISTRY_ADDRESS, push_image
+from tests.lab.snapshots import add_second_node, started_mesh
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -222,12 +214,10 @@ def deploy_services(booted: Lab) -> None:
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+    with started_mesh(tmp_path_factory, add_second_node) as made:
         # Debian does not load br_netfilter. With it, podman cannot connect a container to its own port.
         for node in NODES:
             made[node].shell("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables", check=False)
-        run_on_laptop(made, f"{START} --isolation enforce --yes")
-        sync(made, f"gitmesh node add {SECOND} --on root@{made.addresses[SECOND]}")
         deploy_services(made)
         yield made
 

@@ -16,6 +16,7 @@ import pytest
 from tests.host.backup.storage_servers import CREDENTIAL
 from tests.lab.backup_mesh import RESTIC, URL, backup_mesh
 from tests.lab.mesh import FIRST_NODE
+from tests.lab.variants import soak_only
 
 COUNTS = [int(each) for each in os.environ.get("GITMESH_LIBRARY_FILES", "1000").split(",")]
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -162,7 +163,7 @@ def last_pause(node):
     return (max(times) - min(times)) / 1000
 
 
-@pytest.mark.parametrize("restic", RESTICS)
+@pytest.mark.parametrize("restic", ["debian", pytest.param("0.18", marks=soak_only)])
 @pytest.mark.parametrize("count", COUNTS)
 def test_every_restored_row_has_its_file(library, count, restic):
     node, peaks = library.lab[FIRST_NODE], []

@@ -12,10 +12,11 @@ import pytest
 from gitmesh.host.pull.image_check import STATE_FILE
 from tests.apps.images.registry import IMAGES
 from tests.apps.scenarios.registry import AGE_IMAGES
-from tests.lab.backup_site import CREDENTIAL, KEYS, RECOVER, STORAGE, backup_site
+from tests.lab.backup_site import CREDENTIAL, KEYS, RECOVER, STORAGE, serve_storage
 from tests.lab.image import Image
-from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, password_in, run_on_laptop
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, password_in, run_on_laptop
 from tests.lab.registry import push_image
+from tests.lab.snapshots import started_mesh
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -45,11 +46,11 @@ def started_versions(machine):
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory):
-    with backup_site(tmp_path_factory.mktemp("lab") / "machines", [SPARE]) as booted:
+    with started_mesh(tmp_path_factory, spares=[SPARE]) as booted:
+        serve_storage(booted)
         home = booted[LAPTOP].home
-        module = (
-            shutil.copytree(PROJECT / "catalogue/modules/registry", home / "modules/registry") / "module.yaml"
-        )
+        bundled = PROJECT / "catalogue/modules/registry"
+        module = shutil.copytree(bundled, home / "registry") / "module.yaml"
         images = {
             "registry": push_image(booted.network.enclosure, home, "library/registry:3.1.2", REGISTRY),
             "caddy": re.findall(r"image: (\S+)", (home / "modules/caddy/module.yaml").read_text())[0],
@@ -57,8 +58,8 @@ def booted(tmp_path_factory):
         module.write_text(
             re.sub(r"docker.io/library/(\w+)\S+", lambda found: images[found[1]], module.read_text())
         )
+        booted[LAPTOP].run("mount", "--bind", "/root/registry", str(bundled))
         run_on_laptop(booted, f"echo {booted.addresses[SERVER]} {HOST} >> /etc/hosts")
-        run_on_laptop(booted, f"{START} --isolation enforce --yes")
         yield booted
 
 

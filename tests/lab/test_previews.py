@@ -20,7 +20,7 @@ import pytest
 from tests.apps.wait import wait_until
 from tests.lab.notes_project import build
 from tests.lab.notes_site import notes_site
-from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
+from tests.lab.notes_visitors import RATE, assert_served, start_visitors, summary, visits
 from tests.lab.quick_start import SECOND, SERVER
 from tests.lab.workstation import Workstation
 
@@ -28,8 +28,9 @@ pytestmark = [pytest.mark.system, pytest.mark.real]
 PRODUCTION, STAGING = "notes", "notes-staging"
 PREVIEWS = [f"{STAGING}-pr-{number}" for number in (1, 2, 3)]
 INSTANCES = [PRODUCTION, STAGING, *PREVIEWS]
-HAS_LOAD = os.environ.get("GITMESH_LOAD") != "0"
-"""Without load, the printed durations are comparable, but the tests of production's requests cannot run."""
+TOTAL = int(os.environ.get("GITMESH_PREVIEWS", "5"))
+"""The number of previews that are opened and closed."""
+BATCH = 8
 
 _SQL = "podman exec example.postgres-staging.postgres psql -U postgres -Atc"
 _WEED = "podman exec -i example.seaweedfs-staging.seaweedfs weed shell -master=127.0.0.1:9333 2> /dev/null"
@@ -55,8 +56,8 @@ _RESOURCES = {
 
 @pytest.fixture(scope="module")
 def operator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workstation]:
-    with notes_site(tmp_path_factory.mktemp("lab") / "machines") as made:
-        if HAS_LOAD:
+    with notes_site(tmp_path_factory) as made:
+        if RATE:  # without load, durations are comparable, but production's requests cannot be tested
             start_visitors(made.lab, {SECOND: f"{PRODUCTION}.example.org"})
         yield made
 
@@ -193,22 +194,22 @@ def test_version_goes_from_staging_to_production(operator: Workstation) -> None:
     assert instances_on_version(operator, 2) == {PREVIEWS[0], STAGING, PRODUCTION}
 
 
-def test_twenty_closed_previews_leave_nothing(
-    operator: Workstation, without_previews: dict[str, set[str]]
-) -> None:
+def test_closed_previews_leave_nothing(operator: Workstation, without_previews: dict[str, set[str]]) -> None:
     for kind, found in list_resources(operator).items():
         assert found > without_previews[kind], f"the open previews' {kind} are not listed"
     lasting = {each for each in running_containers(operator) if "-pr-" not in each}
 
     # The last preview never starts.
     build(operator.laptop, 3, "migration")
-    operator.run(f"echo 'previews: {{limit: 12}}' >> mesh.yaml && gitmesh preview {STAGING} 20 3")
-    for closed, opened in ((range(1, 4), range(4, 12)), (range(4, 12), range(12, 20))):
+    operator.run(f"echo 'previews: {{limit: 12}}' >> mesh.yaml && gitmesh preview {STAGING} {TOTAL} 3")
+    opened = range(1, len(PREVIEWS) + 1)
+    while opened.stop < TOTAL:
+        closed, opened = opened, range(opened.stop, min(opened.stop + BATCH, TOTAL))
         change_previews(operator, closed, opened)
         for number in opened:
             assert use_storage(operator, f"{STAGING}-pr-{number}", "write", "disposable")
             assert visit(operator, f"{STAGING}-pr-{number}")["version"] == 1
-    change_previews(operator, close=range(12, 21))
+    change_previews(operator, close=(*opened, TOTAL))
 
     # The vault deletes keys after `sync` has ended, once a later deployment records the purge of their data.
     with suppress(AssertionError):  # the comparison below shows what remains

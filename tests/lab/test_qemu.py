@@ -1,7 +1,6 @@
 """Run the quick start on a small, slow Debian 13 server that has its own kernel.
 
 Packages, gitmesh and images are installed before emulation begins, and `start` does the rest.
-This is one test, because `./dev soak` spreads the tests of a file over several processes.
 """
 
 from __future__ import annotations
@@ -9,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,6 +29,7 @@ from tests.lab.quick_start import (
     sign_in,
 )
 from tests.lab.registry import REGISTRY_ADDRESS
+from tests.lab.snapshots import install_gitmesh
 
 pytestmark = [
     pytest.mark.system,
@@ -39,19 +38,11 @@ pytestmark = [
 ]
 MEMORY_MIB = 1024
 
-# A real survey would see the host's kernel, and might install wireguard-go.
-_INSTALL_GITMESH = """\
-import sys
-from gitmesh.app.nodes.install import Route, Survey, installation_steps
-for step in installation_steps(Survey(Route(sys.argv[1]), facts={})):
-    step.run()
-"""
-
 
 @pytest.fixture
 def booted(tmp_path: Path) -> Iterator[Lab]:
-    with boot_machines(tmp_path / "machines", first=debian_with_kernel()) as made:
-        made[LAPTOP].run(sys.executable, "-c", _INSTALL_GITMESH, f"root@{made.addresses[SERVER]}", within=600)
+    with boot_machines(tmp_path / "machines", systems={SERVER: debian_with_kernel()}) as made:
+        install_gitmesh(made, SERVER)  # `start` would see the host's kernel, and might install wireguard-go
         made[SERVER].run("rm", "/etc/containers/containers.conf")  # the workarounds for systemd-nspawn
         images = made[LAPTOP].shell(f"grep -rho '{REGISTRY_ADDRESS}/[^ ]*' ~/modules").split()
         made[SERVER].run("podman", "pull", *images, within=600)

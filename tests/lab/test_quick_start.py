@@ -15,6 +15,7 @@ import pytest
 
 from gitmesh.app.nodes.install import VENV
 from gitmesh.host.pull.image_check import STATE_FILE
+from tests.lab.debian import bare_debian
 from tests.lab.lab import Lab
 from tests.lab.mesh import code_blocks
 from tests.lab.network import WORLD
@@ -49,7 +50,9 @@ ssh root@{WORLD}.7 'cd / && exec 9< var/lib/gitmesh && flock 9 &&
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with installed_wheel() as prefix, boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
+    folder = tmp_path_factory.mktemp("lab") / "machines"
+    bare = {SERVER: bare_debian("bookworm"), SECOND: bare_debian("trixie")}
+    with installed_wheel() as prefix, boot_machines(folder, systems=bare) as made:
         modules = next(prefix.glob("lib/*/site-packages/gitmesh/_assets/mesh-repo-template/modules"))
         made[LAPTOP].run("mount", "--bind", "/root/modules", str(modules))
         made[LAPTOP].run("ln", "-sf", str(prefix / "bin/gitmesh"), "/usr/local/bin/gitmesh")

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
-from tests.lab.backup_site import CLIENT, CREDENTIAL, RECOVER, STORAGE, backup_site
+from tests.lab.backup_site import CLIENT, CREDENTIAL, RECOVER, SPARES, STORAGE, serve_storage
 from tests.lab.enclosure import in_network_of
 from tests.lab.lab import Lab
 from tests.lab.network import WORLD
@@ -23,12 +23,13 @@ from tests.lab.quick_start import (
     SECOND,
     SERVER,
     SITE,
-    START,
+    in_clone,
     password_in,
     recipe,
     run_on_laptop,
     sign_in,
 )
+from tests.lab.snapshots import add_second_node, started_mesh
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -80,15 +81,9 @@ class Site:
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with backup_site(tmp_path_factory.mktemp("lab") / "machines") as booted:
-        run_on_laptop(booted, f"{START} --isolation enforce --yes")
-        for line in (
-            f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]}",
-            "git add -A && git commit -m 'Add a node' && git push",
-            f"gitmesh add gitea --node {SECOND} --yes",
-        ):
-            output = run_on_laptop(booted, f"cd example && {line}").said
-        site = Site(booted, password_in(output))
+    with started_mesh(tmp_path_factory, add_second_node, spares=SPARES) as booted:
+        serve_storage(booted)
+        site = Site(booted, password_in(in_clone(booted, f"gitmesh add gitea --node {SECOND} --yes")))
         (booted[LAPTOP].home / "password").write_text(site.password)
         site.run(
             f"touch written; systemd-run -E SSL_CERT_FILE -p StandardError=null "

@@ -7,18 +7,19 @@ from pathlib import Path
 import pytest
 
 from tests.forge.gitea_server import SETUP_SCOPES, running_gitea
-from tests.lab.backup_site import CREDENTIAL, STORAGE, backup_site
+from tests.lab.backup_site import CREDENTIAL, STORAGE, serve_storage
 from tests.lab.debian import replace_root_login
 from tests.lab.enclosure import in_network_of
 from tests.lab.network import WORLD
-from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, run_on_laptop
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 
 
 @pytest.mark.parametrize("host", [SECOND, SERVER], ids=["fresh", "surviving"])
 def test_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path, host: str) -> None:
-    with backup_site(tmp_path / "machines", spares=()) as booted:
+    with boot_machines(tmp_path / "machines") as booted:
+        serve_storage(booted)
 
         def run(line: str) -> str:
             return run_on_laptop(booted, f"cd example && {line}").said

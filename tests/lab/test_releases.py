@@ -8,6 +8,7 @@ on an idle host.
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections import Counter
@@ -18,11 +19,16 @@ import pytest
 
 from tests.lab.lab import Lab
 from tests.lab.notes_project import COMMANDS, build, create_project, module
-from tests.lab.notes_visitors import FAULTS, assert_served, start_visitors, summary, visits
-from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
+from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
+from tests.lab.snapshots import add_second_node, started_mesh
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 SITES = {SECOND: "notes.example.org", SERVER: "notes-edge.example.org"}
+FAULTS = {2: "migration", 3: "crash", 4: "500"}
+"""The bad versions, which follow the first."""
+GOOD = range(5, 5 + int(os.environ.get("GITMESH_RELEASES", "2")))
+"""The good versions that follow the bad ones. The rollback needs at least two."""
 SYNC = "gitmesh sync --wait 5"
 
 
@@ -43,10 +49,7 @@ def deploy_first_version(booted: Lab) -> None:
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
-        run_on_laptop(made, f"{START} --isolation enforce --yes")
-        run(made, "git config user.name operator; git config user.email operator@example.org")
-        run(made, f"gitmesh node add {SECOND} --on root@{made.addresses[SECOND]}; {SYNC} --commit")
+    with started_mesh(tmp_path_factory, add_second_node) as made:
         create_project(made[LAPTOP])
         build(made[LAPTOP], 1)
         deploy_first_version(made)
@@ -82,6 +85,7 @@ def no_request_fails(booted: Lab, capsys: pytest.CaptureFixture[str], request: A
             print(f"\n{request.node.name} on {node}: {summary(seen[node])}", file=sys.stderr)
     for node in SITES:
         assert_served(seen[node])
+        assert not {each["server"]["version"] for each in seen[node]} & FAULTS.keys()
 
 
 def push_from_ci(booted: Lab, version: int) -> None:
@@ -113,11 +117,6 @@ def roll_back(booted: Lab) -> None:
     run(booted, command.replace("notes", f"notes@{SECOND} --yes"))  # both services share the module
 
 
-@pytest.mark.parametrize("version", [2, 3])
-def test_good_release(booted: Lab, version: int) -> None:
-    release(booted, version)
-
-
 @pytest.mark.parametrize("version", FAULTS, ids=FAULTS.get)
 def test_bad_release_leaves_the_old_containers_running(booted: Lab, version: int) -> None:
     began, servers = time.time(), serving(booted, "started")
@@ -131,19 +130,20 @@ def test_bad_release_leaves_the_old_containers_running(booted: Lab, version: int
         roll_back(booted)
     assert serving(booted, "started") == servers
     for node in SITES:
-        assert events(booted, node, "worker-stop")[-1]["at"] < began
+        assert not [each for each in events(booted, node, "worker-stop") if each["at"] >= began]
 
 
-@pytest.mark.parametrize("version", [7, 8, 9])
-def test_good_release_after_bad_ones(booted: Lab, version: int) -> None:
+@pytest.mark.parametrize("version", GOOD)
+def test_good_release(booted: Lab, version: int) -> None:
     release(booted, version)
 
 
 def test_rollback_keeps_the_newer_alembic_revision(booted: Lab) -> None:
     roll_back(booted)
-    assert serving(booted, "version") == {8}
+    assert serving(booted, "version") == {GOOD[-2]}
     for node in SITES:
-        assert run(booted, f"gitmesh exec notes@{node} --db -- -Atc 'table alembic_version'") == "v9\n"
+        revision = run(booted, f"gitmesh exec notes@{node} --db -- -Atc 'table alembic_version'")
+        assert revision == f"v{GOOD[-1]}\n"
 
 
 def test_variable_change(booted: Lab) -> None:
@@ -167,20 +167,21 @@ def test_restart(booted: Lab) -> None:
 def test_management_command(booted: Lab) -> None:
     (command,) = COMMANDS["Run a management command"]
     for node in SITES:
-        assert "[X] v8" in run(booted, command.replace("notes", f"notes@{node}"))
+        assert f"[X] v{GOOD[-2]}" in run(booted, command.replace("notes", f"notes@{node}"))
 
 
 def test_each_migration_ran_once_and_no_task_was_lost(
     booted: Lab, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run(booted, "podman stop --all --time 100")
-    good = set(range(1, 10)) - FAULTS.keys()
+    good = {1, *GOOD}
     for node in SITES:
         seen = visits(booted, node)
         with capsys.disabled():
             print(f"\nin total on {node}: {summary(seen)}", file=sys.stderr)
         assert_served(seen)
-        assert [each["version"] for each in events(booted, node, "migrate")] == list(range(1, 10))
+        assert {each["server"]["version"] for each in seen} == good
+        assert [each["version"] for each in events(booted, node, "migrate")] == [1, *FAULTS, *GOOD]
         alembic_runs = Counter(each["version"] for each in events(booted, node, "alembic"))
         assert good <= alembic_runs.keys() and set(alembic_runs.values()) == {1}
         tasks = events(booted, node, "task")

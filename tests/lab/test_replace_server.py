@@ -19,12 +19,14 @@ from tests.apps.browser import Browser, checked
 from tests.apps.sign_on import PASSWORD, USER, authenticate, post
 from tests.apps.wait import wait_until
 from tests.forge.gitea_server import running_gitea
-from tests.lab.backup_site import CLIENT, CREDENTIAL, KEYS, STORAGE, backup_site
+from tests.lab.backup_site import CLIENT, CREDENTIAL, KEYS, STORAGE, serve_storage
 from tests.lab.enclosure import in_network_of
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.network import WORLD
-from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, START, password_in, run_on_laptop
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, password_in
+from tests.lab.snapshots import started_mesh
+from tests.lab.variants import soak_only
 from tests.lab.workstation import REPOSITORY, Workstation
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -99,14 +101,13 @@ class Scene(Workstation):
 
 
 def mount_data_disks(scene: Scene) -> None:
-    """Keep the data in the lab's folder, because the machines' other files share 4 GB of memory."""
+    """Keep Gitea's data in the lab's folder, because the machines' other files share 4 GB of memory."""
     for machine in (scene.old, scene.new):
-        machine.write("etc/fstab", "/root/disk /var/lib/mesh none bind\n")
-        machine.shell("mkdir /root/disk /var/lib/mesh && mount /var/lib/mesh")
+        machine.write("etc/fstab", "/root/disk /var/lib/mesh/gitea none bind\n")
+        machine.shell("mkdir -p /root/disk /var/lib/mesh/gitea && mount /var/lib/mesh/gitea")
 
 
-def create_mesh(scene: Scene) -> None:
-    run_on_laptop(scene.lab, f"{START} --isolation enforce --yes")
+def extend_mesh(scene: Scene) -> None:
     for module, file in (("sso", "sso-password"), ("gitea", "password")):
         (scene.lab[LAPTOP].home / file).write_text(password_in(scene.run(f"gitmesh add {module} --yes")))
     for name in (SECOND, SUCCESSOR):
@@ -140,14 +141,15 @@ def back_up_data(scene: Scene) -> None:
     (scene.point,) = scene.manual_points()
 
 
-@pytest.fixture(scope="module", params=["built-in", "forge"])
+@pytest.fixture(scope="module", params=["built-in", pytest.param("forge", marks=soak_only)])
 def scene(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
-    with backup_site(tmp_path_factory.mktemp("lab") / "machines", [SUCCESSOR]) as lab, ExitStack() as stack:
+    with started_mesh(tmp_path_factory, spares=[SUCCESSOR]) as lab, ExitStack() as stack:
+        serve_storage(lab)
         made = Scene(lab)
         made.offer_module("sso")
         made.serve_dns(made.old)
         mount_data_disks(made)
-        create_mesh(made)
+        extend_mesh(made)
         create_user(made)
         if request.param == "forge":
             stack.enter_context(in_network_of(made.enclosure.first))

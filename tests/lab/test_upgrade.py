@@ -95,6 +95,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
         ):
             run_on_laptop(lab, f"export PYTHONPATH=~/old && {line}")
         for name in NODES:
+            lab[name].shell("dpkg --remove skopeo")  # 0.3.0 does not install it
             replace_root_login(lab[name])
             with (lab[LAPTOP].home / ".ssh/config").open("a") as config:
                 config.write(f"Host {name}\n  HostName {lab.addresses[name]}\n  User admin\n")

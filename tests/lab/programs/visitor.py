@@ -1,4 +1,4 @@
-"""Send 20 requests per second to the site argv[1] and hold a WebSocket, until SIGTERM.
+"""Send argv[3] requests per second to the site argv[1] and hold a WebSocket, until SIGTERM.
 
 Appends a JSON line to argv[2] for each request and WebSocket connection. No request waits for another, or is
 retried. Half of them are POSTs, which the proxy cannot repeat either.
@@ -24,10 +24,10 @@ from urllib.request import urlopen
 from websockets.asyncio.client import connect
 from websockets.exceptions import ConnectionClosed
 
-SITE, LOG = sys.argv[1:]
+SITE, LOG = sys.argv[1:3]
 CONTEXT = ssl.create_default_context()
-RATE = 20
-REQUESTS = [("slow", b"x"), ("task", b"x"), *[("quick", None), ("quick", b"x")] * 19]
+RATE = int(sys.argv[3])
+REQUESTS = [("slow", b"x"), ("task", b"x"), *[("quick", None), ("quick", b"x")] * (RATE - 1)]
 
 
 @contextmanager
