@@ -1,6 +1,6 @@
 """Move real Gitea and its PostgreSQL between Debian 12 and 13 over WireGuard, while a client writes.
 
-The shipped timers drive the moves. `GITMESH_MOVE_MB` sets the size of Gitea's files. The tests share state
+The shipped timers drive Gitea's moves. `GITMESH_MOVE_MB` sets the size of its files. The tests share state
 and run in order.
 """
 
@@ -20,6 +20,7 @@ from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, in_clone, password_in, run_on_laptop
 from tests.lab.snapshots import add_second_node, started_mesh
+from tests.lab.variants import soak_only
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
@@ -133,6 +134,19 @@ def stalled(machine: Machine) -> Iterator[None]:
         machine.shell("systemctl stop stall")
 
 
+@pytest.fixture
+def extra_pulls(booted: Lab) -> Iterator[None]:
+    """Pull between the timer's runs, because the earlier tests have shown that the timer is enough."""
+    for name in (SERVER, SECOND):
+        booted[name].shell(
+            "systemd-run --collect -u extra sh -c 'while sleep 5; do systemctl start gitmesh; done'"
+        )
+    yield
+    for name in (SERVER, SECOND):
+        booted[name].shell("systemctl stop extra")
+
+
+@soak_only
 def test_restart_for_comparison(booted: Lab, record_property: Record) -> None:
     """A move's downtime includes this time, which Gitea itself needs."""
     with writing_client(booted, record_property):
@@ -187,12 +201,14 @@ def test_source_restarts_after_a_power_cut_only_until_it_is_fenced(
         wait_until(booted, lambda: is_active(new))
 
 
+@pytest.mark.usefixtures("extra_pulls")
 def test_consumer_follows_its_moving_provider(booted: Lab, record_property: Record) -> None:
     with writing_client(booted, record_property):
         commit(booted, f"gitmesh move postgres@{SERVER} {SECOND}")
         wait_until(booted, lambda: is_active(booted[SECOND], "example.postgres.postgres.service"))
 
 
+@pytest.mark.usefixtures("extra_pulls")
 def test_directory_moves_to_a_mount_point(booted: Lab, record_property: Record) -> None:
     node = booted[SECOND]
     node.shell("mkdir /srv/disk && mount -t tmpfs tmpfs /srv/disk")

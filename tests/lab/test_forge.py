@@ -99,7 +99,9 @@ def test_old_git_host_is_retired_and_a_node_joins(scene: Scene) -> None:
     scene.merge(scene.propose(f"gitmesh unassign gitmesh-git {SERVER} --pr"))
     scene.merge(scene.propose("gitmesh forge token --pr < ~/status-token"))
     join = f"gitmesh node add {SECOND} --on root@{scene.lab.addresses[SECOND]} --pr"
-    scene.await_success(scene.merge(scene.propose(join)))
+    commit = scene.merge(scene.propose(join))
+    scene.run("gitmesh sync")  # only to avoid waiting for the timers
+    scene.await_success(commit)
     scene.lab[SERVER].shell("mv /srv/git /srv/retired")
 
 

@@ -25,6 +25,7 @@ from tests.lab.machine import Machine
 from tests.lab.quick_start import LAPTOP, SECOND, SECOND_SITE, SERVER, SITE, run_on_laptop
 from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.lab.snapshots import add_second_node, started_mesh
+from tests.lab.variants import soak_only
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -277,7 +278,7 @@ def test_rules_load_before_containers_at_boot(booted: Lab) -> None:
         booted[node].shell("systemctl enable --now gitmesh.timer")
 
 
-@pytest.mark.parametrize("firewall", RELOADS)
+@pytest.mark.parametrize("firewall", ["nftables", "ufw", pytest.param("firewalld", marks=soak_only)])
 def test_rules_survive_a_firewall_reload(booted: Lab, firewall: str) -> None:
     rules, (reload, stop) = "nft --terse list table inet gitmesh_guard", RELOADS[firewall]
     for machine in (booted[each] for each in NODES):

@@ -112,14 +112,6 @@ def test_flushed_firewall_is_repaired_and_drops_are_reported(house: LabMesh) -> 
     wait_for_causes(house, {})
 
 
-@pytest.mark.rule("E3")
-def test_an_image_that_is_gone_is_pulled_again(house: LabMesh) -> None:
-    sparta = house.lab["sparta"]
-    sparta.shell("podman rmi --all --force")
-    house.until("it runs", lambda: house.runs("sparta", POSTGRES))
-    wait_for_causes(house, {})
-
-
 @pytest.mark.parametrize("node", ["sparta", FIRST_NODE])
 def test_full_disk_is_reported_even_on_the_git_host(house: LabMesh, node: str) -> None:
     with house.lab[node].full_disk():

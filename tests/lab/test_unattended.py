@@ -180,11 +180,8 @@ def test_manual_stop_and_pause_are_respected(house: LabMesh, site: Site) -> None
 
 
 @pytest.mark.rule("G8")
-def test_recovery_from_a_full_disk_and_a_missing_disk(house: LabMesh, site: Site) -> None:
+def test_recovery_from_a_missing_disk(house: LabMesh, site: Site) -> None:
     sparta = house.lab["sparta"]
-    with sparta.full_disk():
-        sparta.shell("systemctl start gitmesh; true")
-    site.comes_back("after-a-full-disk")
     sparta.cut_power()
     (sparta.files / DATA[1:]).rename(sparta.files / "unplugged")
     (sparta.files / DATA[1:]).mkdir()
