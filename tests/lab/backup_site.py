@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gitmesh.app.nodes.install import VENV
 from tests.host.backup.storage_servers import PASSWORD, USER, WEED, seaweedfs_command
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
@@ -15,6 +16,14 @@ CREDENTIAL = "/root/storage.key"
 CLIENT = f"/usr/bin/python3 {PROJECT}/tests/lab/programs/attachments.py"
 RECOVER = recipe("Restore the first node").replace('"$URL"', STORAGE).strip() + " --yes"
 KEYS = "--key ~/.gitmesh/example/root.key --recovery-key ~/.gitmesh/example/recovery.age"
+# restic spends half a second of every command on deriving its key. test_backup.py keeps the real keys.
+_RESTIC = f"""\
+#!/bin/sh
+for last; do :; done
+test "$last" = init || exec /usr/bin/restic "$@"
+/usr/bin/restic "$@" &&
+    PYTHONPATH={PROJECT} exec {VENV}/bin/python {PROJECT}/tests/lab/programs/cheapen_key.py "$@"
+"""
 
 
 def serve_storage(booted: Lab) -> None:
@@ -24,3 +33,5 @@ def serve_storage(booted: Lab) -> None:
     around.start(*seaweedfs_command(data, f"{MESH}.1", 8333), log=data / "log")
     around.run("curl", "-s", "--retry", "90", "--retry-delay", "1", "--retry-all-errors", STORAGE[3:])
     booted[LAPTOP].run("sh", "-c", f"umask 077 && cat > {CREDENTIAL}", given=f"{USER}:{PASSWORD}")
+    for name in booted.machines.keys() - {LAPTOP}:
+        booted[name].run("install", "/dev/stdin", "/usr/local/bin/restic", given=_RESTIC)
