@@ -108,7 +108,7 @@ until test -e /run/apt-locked; do sleep 1; done
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    bare = {SERVER: bare_debian("bookworm"), OUTSIDER: bare_debian("trixie")}
+    bare = {SERVER: bare_debian("bookworm")} | dict.fromkeys((SECOND, OUTSIDER), bare_debian("trixie"))
     with boot_machines(tmp_path_factory.mktemp("lab") / "machines", [OUTSIDER], systems=bare) as made:
         install_packages(made[SERVER], "sudo", "ufw", "systemd-resolved")
         made[SERVER].shell(_LIKE_UBUNTU)
