@@ -54,7 +54,7 @@ def later_image(earlier: Image) -> Image:
     programs = ("postgres", "initdb", "psql", "pg_dump", "pg_dumpall", "pg_isready", "vacuumdb")
     paths = [*(f"bin/{each}" for each in programs), "lib/plpgsql.so", "lib/dict_snowball.so"]
     linked = subprocess.run(["ldd", *paths], cwd=FORGE, capture_output=True, text=True).stdout
-    paths += {f"lib/{each}" for each in re.findall(rf"(\S+) => {re.escape(str(FORGE))}", linked)}
+    paths += sorted({f"lib/{each}" for each in re.findall(rf"(\S+) => {re.escape(str(FORGE))}", linked)})
     for pattern in ("*.*", "extension/plpgsql*", "timezonesets", "tsearch_data", "zoneinfo"):
         paths += [str(each.relative_to(FORGE)) for each in (FORGE / "share").glob(pattern)]
     sockets = """echo "unix_socket_directories = '/var/run/postgresql'" >>"$PGDATA/postgresql.conf"\nfi\n"""

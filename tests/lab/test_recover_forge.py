@@ -12,11 +12,12 @@ from tests.lab.debian import replace_root_login
 from tests.lab.enclosure import in_network_of
 from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
+from tests.lab.variants import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 
 
-@pytest.mark.parametrize("host", [SECOND, SERVER], ids=["fresh", "surviving"])
+@pytest.mark.parametrize("host", [SECOND, pytest.param(SERVER, marks=soak_only)], ids=["fresh", "surviving"])
 def test_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path, host: str) -> None:
     with boot_machines(tmp_path / "machines") as booted:
         serve_storage(booted)
