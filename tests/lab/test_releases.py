@@ -1,8 +1,8 @@
 """Follow docs/how-to/own-application.md under load. No request may fail or reach a bad release.
 
-The application runs on Debian 12 beside Caddy and PostgreSQL, and on Debian 13 across WireGuard. Every change
-reaches both at once. The tests share state and run in order. They print durations, which mean something only
-on an idle host.
+The application runs on Debian 13, and reaches Caddy and PostgreSQL across WireGuard. `./dev soak` also runs
+it beside them on Debian 12, and every change reaches both at once. The tests share state and run in order.
+They print durations, which mean something only on an idle host.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from tests.lab.notes_project import COMMANDS, build, create_project, module
 from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
 from tests.lab.snapshots import add_second_node, started_mesh
+from tests.lab.variants import RUNS_VARIANTS
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-SITES = {SECOND: "notes.example.org", SERVER: "notes-edge.example.org"}
+SITES = {SECOND: "notes.example.org"} | ({SERVER: "notes-edge.example.org"} if RUNS_VARIANTS else {})
 FAULTS = {2: "migration", 3: "crash", 4: "500"}
 """The bad versions, which follow the first."""
 GOOD = range(5, 5 + int(os.environ.get("GITMESH_RELEASES", "2")))
@@ -42,7 +43,8 @@ def deploy_first_version(booted: Lab) -> None:
     laptop.shell("mkdir -p ~/example/modules/notes")
     (laptop.home / "example/modules/notes/module.yaml").write_text(module())
     run(booted, COMMANDS["Deploy the first version"][0])
-    run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
+    if SERVER in SITES:
+        run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
     for site in SITES.values():
         run(booted, f"curl -fsS --retry 8 --retry-all-errors https://{site}/static/admin/css/base.css")
 
@@ -160,7 +162,7 @@ def test_database_password_rotation(booted: Lab) -> None:
 
 def test_restart(booted: Lab) -> None:
     servers = serving(booted, "started")
-    run(booted, f"gitmesh restart notes@{SERVER} & gitmesh restart notes@{SECOND}; wait $!")
+    run(booted, f"printf 'notes@%s\\n' {' '.join(SITES)} | xargs -P 2 -n 1 gitmesh restart")
     assert serving(booted, "started").isdisjoint(servers)
 
 

@@ -4,6 +4,5 @@ import os
 
 import pytest
 
-soak_only = pytest.mark.skipif(
-    os.environ.get("GITMESH_VARIANTS") != "1", reason="it repeats a long scenario: ./dev soak runs it"
-)
+RUNS_VARIANTS = os.environ.get("GITMESH_VARIANTS") == "1"
+soak_only = pytest.mark.skipif(not RUNS_VARIANTS, reason="it repeats a long scenario: ./dev soak runs it")
