@@ -13,17 +13,26 @@ from __future__ import annotations
 import json
 import shlex
 import sys
-import time
 from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.debian import install_packages
+from tests.lab.debian import bare_debian, install_packages
 from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.network import FAR, WORLD
+from tests.lab.quick_start import (
+    LAPTOP,
+    SECOND,
+    SERVER,
+    SITE,
+    boot_machines,
+    in_clone,
+    password_in,
+    reboot,
+    run_on_laptop,
+)
 from tests.lab.registry import REGISTRY_ADDRESS
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, SITE, boot_machines, password_in, run_on_laptop
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 PUBLIC, JUMP, PRIVATE = f"{WORLD}.7", f"{FAR}.4", "172.31.0"
@@ -71,12 +80,6 @@ ip -n {LAPTOP} route add default via 2001:db8:9::1
 dnsmasq -C /dev/null --port=0 --leasefile-ro --ra-param='*,4,60' \\
     --dhcp-range=2001:db8:7::,ra-only --dhcp-range=2001:db8:4::,ra-only
 """
-# A lab machine's network namespace survives a shutdown.
-_RESET_KERNEL = f"""\
-nft flush ruleset
-echo 0 > {SETTINGS}/all/forwarding
-for each in $(grep -lx 2 {SETTINGS}/*/accept_ra); do echo 1 > $each; done
-"""
 # Most bundled modules have no digest and are not copied into a new mesh. Make Gitea one of them.
 _UNPIN_GITEA = """\
 sed -i 's/@sha256:[0-9a-f]*//' ~/modules/gitea/module.yaml &&
@@ -105,7 +108,8 @@ until test -e /run/apt-locked; do sleep 1; done
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines", [OUTSIDER]) as made:
+    bare = {SERVER: bare_debian("bookworm")} | dict.fromkeys((SECOND, OUTSIDER), bare_debian("trixie"))
+    with boot_machines(tmp_path_factory.mktemp("lab") / "machines", [OUTSIDER], systems=bare) as made:
         install_packages(made[SERVER], "sudo", "ufw", "systemd-resolved")
         made[SERVER].shell(_LIKE_UBUNTU)
         made[LAPTOP].shell('mount --bind /dev/null "$(command -v skopeo)"')
@@ -162,17 +166,6 @@ def set_ipv6(booted: Lab, value: str) -> None:
     deploy(booted, f"sed -i 's/^ipv6: .*/ipv6: {value}/' nodes/*.yaml")
 
 
-def reboot(booted: Lab, machine: Machine) -> None:
-    """Reboot without the pull, so that the units alone must restore the services."""
-    machine.shell("systemctl disable gitmesh.timer gitmesh.service; systemctl poweroff", check=False)
-    deadline = time.monotonic() + 120
-    while machine.is_on and time.monotonic() < deadline:
-        time.sleep(0.5)
-    machine.cut_power()
-    booted.network.run(machine.name, "sh", "-ec", _RESET_KERNEL)
-    machine.boot()
-
-
 def doctor_problems(machine: Machine, subject: str) -> list[str]:
     """Return the commands that doctor suggests for problems with `subject`."""
     findings = json.loads(machine.shell("gitmesh doctor --format json 2> /dev/null", check=False))["findings"]
@@ -181,10 +174,6 @@ def doctor_problems(machine: Machine, subject: str) -> list[str]:
 
 def git_ssh_port(machine: Machine) -> int:
     return int(machine.shell("podman port example.gitea.gitea 2222").rpartition(":")[2])
-
-
-def in_clone(booted: Lab, line: str) -> str:
-    return run_on_laptop(booted, f"cd example && {line}").said
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,14 @@
 """Follow docs/how-to/own-application.md under load. No request may fail or reach a bad release.
 
-The application runs on Debian 12 beside Caddy and PostgreSQL, and on Debian 13 across WireGuard. Every change
-reaches both at once. The tests share state and run in order. They print durations, which mean something only
-on an idle host.
+The application runs on Debian 13, and reaches Caddy and PostgreSQL across WireGuard. `./dev soak` also runs
+it beside them on Debian 12, and every change reaches both at once. The tests share state and run in order.
+They print durations, which mean something only on an idle host.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections import Counter
@@ -17,16 +18,19 @@ from typing import Any
 import pytest
 
 from tests.lab.lab import Lab
-from tests.lab.notes_project import BASE, COMMANDS, build, create_project, module
-from tests.lab.test_quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
-from tests.real import PROJECT
+from tests.lab.notes_project import COMMANDS, build, create_project, module
+from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
+from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
+from tests.lab.snapshots import add_second_node, started_mesh
+from tests.lab.variants import RUNS_VARIANTS
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-SITES = {SECOND: "notes.example.org", SERVER: "notes-edge.example.org"}
-FAULTS = {4: "migration", 5: "crash", 6: "500"}
-"""The bad versions. The others, from 1 to 9, are good."""
+SITES = {SECOND: "notes.example.org"} | ({SERVER: "notes-edge.example.org"} if RUNS_VARIANTS else {})
+FAULTS = {2: "migration", 3: "crash", 4: "500"}
+"""The bad versions, which follow the first."""
+GOOD = range(5, 5 + int(os.environ.get("GITMESH_RELEASES", "2")))
+"""The good versions that follow the bad ones. The rollback needs at least two."""
 SYNC = "gitmesh sync --wait 5"
-_VISITOR = PROJECT / "tests/lab/programs/visitor.py"
 
 
 def run(booted: Lab, script: str) -> str:
@@ -39,35 +43,20 @@ def deploy_first_version(booted: Lab) -> None:
     laptop.shell("mkdir -p ~/example/modules/notes")
     (laptop.home / "example/modules/notes/module.yaml").write_text(module())
     run(booted, COMMANDS["Deploy the first version"][0])
-    run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
+    if SERVER in SITES:
+        run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
     for site in SITES.values():
         run(booted, f"curl -fsS --retry 8 --retry-all-errors https://{site}/static/admin/css/base.css")
 
 
-def start_visitors(booted: Lab, sites: dict[str, str]) -> None:
-    options = f"--network host -v /root:/root -v {_VISITOR}:/visitor.py:ro -e SSL_CERT_FILE"
-    for node, site in sites.items():
-        run(booted, f"podman run -d --name {node} {options} {BASE} python /visitor.py {site} ~/{node}.jsonl")
-        run(booted, f"timeout 60 sh -c 'until grep -qs quick ~/{node}.jsonl; do sleep 1; done'")
-
-
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
-        run_on_laptop(made, f"{START} --isolation enforce --yes")
-        run(made, "git config user.name operator; git config user.email operator@example.org")
-        run(made, f"gitmesh node add {SECOND} --on root@{made.addresses[SECOND]}; {SYNC} --commit")
+    with started_mesh(tmp_path_factory, add_second_node) as made:
         create_project(made[LAPTOP])
         build(made[LAPTOP], 1)
         deploy_first_version(made)
         start_visitors(made, SITES)
         yield made
-
-
-def visits(booted: Lab, node: str) -> list[dict[str, Any]]:
-    """Return the finished requests and WebSocket handshakes."""
-    *lines, _incomplete = (booted[LAPTOP].home / f"{node}.jsonl").read_text().split("\n")
-    return [json.loads(line) for line in lines]
 
 
 def events(booted: Lab, node: str, kind: str) -> list[dict[str, Any]]:
@@ -88,21 +77,6 @@ def serving(booted: Lab, key: str) -> set[Any]:
     return values
 
 
-def summary(seen: list[dict[str, Any]]) -> str:
-    parts = []
-    for kind in ("quick", "task", "slow", "websocket"):
-        if seconds := [each["seconds"] for each in seen if each["kind"] == kind]:
-            parts.append(f"{len(seconds)} {kind} (at most {max(seconds):.2f} s)")
-    return ", ".join(parts)
-
-
-def assert_served(seen: list[dict[str, Any]]) -> None:
-    assert seen
-    failures = Counter((each["kind"], each["error"]) for each in seen if "error" in each)
-    assert not failures, failures
-    assert not {each["server"]["version"] for each in seen} & FAULTS.keys()
-
-
 @pytest.fixture(autouse=True)
 def no_request_fails(booted: Lab, capsys: pytest.CaptureFixture[str], request: Any) -> Iterator[None]:
     earlier = {node: len(visits(booted, node)) for node in SITES}
@@ -113,6 +87,7 @@ def no_request_fails(booted: Lab, capsys: pytest.CaptureFixture[str], request: A
             print(f"\n{request.node.name} on {node}: {summary(seen[node])}", file=sys.stderr)
     for node in SITES:
         assert_served(seen[node])
+        assert not {each["server"]["version"] for each in seen[node]} & FAULTS.keys()
 
 
 def push_from_ci(booted: Lab, version: int) -> None:
@@ -144,11 +119,6 @@ def roll_back(booted: Lab) -> None:
     run(booted, command.replace("notes", f"notes@{SECOND} --yes"))  # both services share the module
 
 
-@pytest.mark.parametrize("version", [2, 3])
-def test_good_release(booted: Lab, version: int) -> None:
-    release(booted, version)
-
-
 @pytest.mark.parametrize("version", FAULTS, ids=FAULTS.get)
 def test_bad_release_leaves_the_old_containers_running(booted: Lab, version: int) -> None:
     began, servers = time.time(), serving(booted, "started")
@@ -162,19 +132,20 @@ def test_bad_release_leaves_the_old_containers_running(booted: Lab, version: int
         roll_back(booted)
     assert serving(booted, "started") == servers
     for node in SITES:
-        assert events(booted, node, "worker-stop")[-1]["at"] < began
+        assert not [each for each in events(booted, node, "worker-stop") if each["at"] >= began]
 
 
-@pytest.mark.parametrize("version", [7, 8, 9])
-def test_good_release_after_bad_ones(booted: Lab, version: int) -> None:
+@pytest.mark.parametrize("version", GOOD)
+def test_good_release(booted: Lab, version: int) -> None:
     release(booted, version)
 
 
 def test_rollback_keeps_the_newer_alembic_revision(booted: Lab) -> None:
     roll_back(booted)
-    assert serving(booted, "version") == {8}
+    assert serving(booted, "version") == {GOOD[-2]}
     for node in SITES:
-        assert run(booted, f"gitmesh exec notes@{node} --db -- -Atc 'table alembic_version'") == "v9\n"
+        revision = run(booted, f"gitmesh exec notes@{node} --db -- -Atc 'table alembic_version'")
+        assert revision == f"v{GOOD[-1]}\n"
 
 
 def test_variable_change(booted: Lab) -> None:
@@ -191,27 +162,28 @@ def test_database_password_rotation(booted: Lab) -> None:
 
 def test_restart(booted: Lab) -> None:
     servers = serving(booted, "started")
-    run(booted, f"gitmesh restart notes@{SERVER} & gitmesh restart notes@{SECOND}; wait $!")
+    run(booted, f"printf 'notes@%s\\n' {' '.join(SITES)} | xargs -P 2 -n 1 gitmesh restart")
     assert serving(booted, "started").isdisjoint(servers)
 
 
 def test_management_command(booted: Lab) -> None:
     (command,) = COMMANDS["Run a management command"]
     for node in SITES:
-        assert "[X] v8" in run(booted, command.replace("notes", f"notes@{node}"))
+        assert f"[X] v{GOOD[-2]}" in run(booted, command.replace("notes", f"notes@{node}"))
 
 
 def test_each_migration_ran_once_and_no_task_was_lost(
     booted: Lab, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run(booted, "podman stop --all --time 100")
-    good = set(range(1, 10)) - FAULTS.keys()
+    good = {1, *GOOD}
     for node in SITES:
         seen = visits(booted, node)
         with capsys.disabled():
             print(f"\nin total on {node}: {summary(seen)}", file=sys.stderr)
         assert_served(seen)
-        assert [each["version"] for each in events(booted, node, "migrate")] == list(range(1, 10))
+        assert {each["server"]["version"] for each in seen} == good
+        assert [each["version"] for each in events(booted, node, "migrate")] == [1, *FAULTS, *GOOD]
         alembic_runs = Counter(each["version"] for each in events(booted, node, "alembic"))
         assert good <= alembic_runs.keys() and set(alembic_runs.values()) == {1}
         tasks = events(booted, node, "task")

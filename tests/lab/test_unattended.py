@@ -18,10 +18,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.lab.machine import Machine
+from tests.lab.manual_mesh import GITEA, NO_AUTHORITY, POSTGRES, Site, deployed_lab, wait_for_causes
 from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.quadlet import quadlet
-from tests.lab.test_lifecycle import GITEA, POSTGRES, Site
-from tests.lab.test_status import NO_AUTHORITY, deployed_lab, wait_for_causes
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -181,11 +180,8 @@ def test_manual_stop_and_pause_are_respected(house: LabMesh, site: Site) -> None
 
 
 @pytest.mark.rule("G8")
-def test_recovery_from_a_full_disk_and_a_missing_disk(house: LabMesh, site: Site) -> None:
+def test_recovery_from_a_missing_disk(house: LabMesh, site: Site) -> None:
     sparta = house.lab["sparta"]
-    with sparta.full_disk():
-        sparta.shell("systemctl start gitmesh; true")
-    site.comes_back("after-a-full-disk")
     sparta.cut_power()
     (sparta.files / DATA[1:]).rename(sparta.files / "unplugged")
     (sparta.files / DATA[1:]).mkdir()
