@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Protocol
 
@@ -95,7 +96,10 @@ class PodmanBench:
         request.addfinalizer(lambda: booting.__exit__(None, None, None))
         self.root = self.booted.files
         self.image = with_image(self.booted)
-        self.hub = with_registry(self.booted, self.image)
+
+    @cached_property
+    def hub(self) -> str:
+        return with_registry(self.booted, self.image)
 
     def apply(
         self, declaration: Declaration, values: Values, ending: Sequence[str] = (), looks: bool = False

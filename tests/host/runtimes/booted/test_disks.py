@@ -22,7 +22,7 @@ from gitmesh.core.model.declaration import (
 )
 from tests.host.runtimes.booted.benches import PodmanBench
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box
-from tests.host.runtimes.booted.test_health_rollback import Machine
+from tests.host.runtimes.booted.settling import Machine
 from tests.lab import machine
 
 pytestmark = pytest.mark.system

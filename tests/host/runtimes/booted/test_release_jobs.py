@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration, DirectorySpec, JobSpec, MountSpec
 from tests.host.runtimes.booted.benches import PodmanBench
-from tests.host.runtimes.booted.test_health_rollback import Machine, declared
+from tests.host.runtimes.booted.settling import Machine, declared
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 

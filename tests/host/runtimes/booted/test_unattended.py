@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shutil
 import sys
-import time
 from base64 import b64encode
 
 import pytest
@@ -25,12 +24,12 @@ from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.host.runtimes.boot_secrets import MOUNT_NOSWAP, SEALED_COPY
 from gitmesh.trust.keys import SealingKey
 from gitmesh.trust.secret import Secret
-from tests.host.runtimes.booted import test_manual_changes as somebody
+from tests.host.runtimes.booted import web_service
 from tests.host.runtimes.booted.benches import PodmanBench
 from tests.host.runtimes.booted.full_declaration import ADDRESS, APP, HOSTS, KEY, MESH, box, secret
 from tests.host.runtimes.booted.registry import MIRROR, SIGN_IN
-from tests.host.runtimes.booted.test_health_rollback import SERVE, Machine
-from tests.host.runtimes.booted.test_manual_changes import (
+from tests.host.runtimes.booted.settling import SERVE, Machine
+from tests.host.runtimes.booted.web_service import (
     PUBLIC,
     UNIT,
     WEB,
@@ -38,6 +37,7 @@ from tests.host.runtimes.booted.test_manual_changes import (
     doctor,
     from_outside,
     sh,
+    until,
 )
 from tests.real import PROJECT, require
 
@@ -63,13 +63,6 @@ def declared(bench: PodmanBench, **more) -> Declaration:
 
 def values(version: int) -> Values:
     return Values({KEY: SecretValue("a", version, Secret(f"version-{version}-of-the-key"))})
-
-
-def until(holds) -> None:
-    end = time.monotonic() + 120
-    while not holds():
-        assert time.monotonic() < end
-        time.sleep(0.5)
 
 
 @pytest.mark.rule("E2", "C10")
@@ -128,7 +121,7 @@ def test_slow_image_downloads_in_the_background(bench: PodmanBench) -> None:
 
 
 def beside_web(machine: Machine, others: dict[str, AssignmentSpec], **more) -> Declaration:
-    web = somebody.declared(machine, **more)
+    web = web_service.declared(machine, **more)
     hub = {"docker.io": RegistrySpec(mirror=MIRROR, credential=":".join(SIGN_IN))}
     return replace(web, assignments={**web.assignments, **others}, registries=hub)
 
@@ -169,7 +162,7 @@ def test_init_jobs_run_concurrently_and_time_out(machine: Machine) -> None:
         "c@athens": after("c", "touch /tmp/c"),
     }
     asks = box(machine.bench.image, command=("wget", "-q", "-O-", "http://db:8080/"), plain={"after": ["db"]})
-    db = somebody.declared(machine).assignments[WEB].containers["web"]
+    db = web_service.declared(machine).assignments[WEB].containers["web"]
     others["d@athens"] = AssignmentSpec(
         "d",
         containers={"app": box(machine.bench.image), "db": db},
@@ -184,7 +177,7 @@ def test_init_jobs_run_concurrently_and_time_out(machine: Machine) -> None:
 
 
 def test_quadlet_init_jobs_rerun_on_manual_start(machine: Machine) -> None:
-    somebody.test_init_jobs_rerun_on_manual_start_but_not_on_crash(machine)
+    web_service.check_init_jobs_rerun(machine)
 
 
 # --- Quadlet's units, and podman -----------------------------------------------------------------------
@@ -200,12 +193,12 @@ def test_quadlet_init_jobs_rerun_on_manual_start(machine: Machine) -> None:
     ids=["mask", "edit --full"],
 )
 def test_quadlet_manual_changes_are_respected(machine: Machine, word: str) -> None:
-    somebody.test_manual_change_pauses_assignment_until_resumed(machine, word)
+    web_service.check_manual_change_pauses(machine, word)
 
 
 @pytest.mark.rule("E3")
 def test_dead_container_that_podman_lists_as_up_is_restarted(machine: Machine) -> None:
-    machine.until("works", somebody.declared(machine))
+    machine.until("works", web_service.declared(machine))
     before, careless = container(machine), f"etc/systemd/system/{UNIT}.d/careless.conf"
     machine.bench.booted.write(careless, "[Service]\nRestart=no\nExecStop=\nExecStopPost=\n")
     sh(machine, f"systemctl daemon-reload && systemctl kill --signal=KILL {UNIT}")
@@ -235,7 +228,7 @@ def test_secrets_fall_back_to_ramfs_without_noswap(machine: Machine) -> None:
 )
 def test_lost_nat_rules_are_restored_without_tcp_ports(machine: Machine, publish: tuple, rule: str) -> None:
     rules = "iptables -t nat -S; nft list ruleset"
-    seen = machine.until("works", somebody.declared(machine, publish=publish))["seen"]
+    seen = machine.until("works", web_service.declared(machine, publish=publish))["seen"]
     assert machine.still(seen)
     sh(machine, "iptables -t nat -F && nft flush ruleset")
     assert rule not in sh(machine, rules).lower() and not machine.still(seen)
@@ -247,7 +240,7 @@ def test_lost_nat_rules_are_restored_without_tcp_ports(machine: Machine, publish
 @pytest.mark.rule("E3")
 def test_ports_and_names_work_under_firewalld_and_after_its_reload(machine: Machine) -> None:
     require(shutil.which("firewalld", path="/usr/sbin"), "firewalld is not installed")
-    machine.until("works", somebody.declared(machine, publish=PUBLIC))
+    machine.until("works", web_service.declared(machine, publish=PUBLIC))
     try:
         for command in ("systemctl start firewalld && firewall-cmd --state", "firewall-cmd --reload"):
             seen = machine.settle()["seen"]
@@ -261,7 +254,7 @@ def test_ports_and_names_work_under_firewalld_and_after_its_reload(machine: Mach
 
 @pytest.mark.rule("G10")
 def test_a_podman_without_a_name_server_is_reported(machine: Machine) -> None:
-    web, server = somebody.declared(machine), "/usr/lib/podman/aardvark-dns"
+    web, server = web_service.declared(machine), "/usr/lib/podman/aardvark-dns"
     two = {**web.assignments[WEB].containers, "side": box(machine.bench.image, command=SERVE)}
     machine.settle(replace(web, assignments={}))
     sh(machine, f"mv {server} {server}.away")
