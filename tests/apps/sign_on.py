@@ -7,7 +7,6 @@ from requests import Response
 from tests.apps.app import App
 from tests.apps.browser import Browser, checked
 
-MODULES = ("sso",)
 USER, PASSWORD = "alice", "correct-horse-battery"
 
 

@@ -15,7 +15,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.apps.bundled import MODULES, load_scenario, module_folder, read_module, select_images
+from tests.apps.bundled import MODULES, UPSTREAM, load_scenario, module_folder, read_module, select_images
+from tests.apps.cheap_restic import WRAPPER
+from tests.apps.image_store import store_image, use_store
 from tests.lab.enclosure import ENVIRONMENT, Enclosure, run_on_host
 from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
@@ -73,53 +75,62 @@ class Site:
     def has(self, module: str) -> bool:
         return (self.home / f"hellas/assignments/{NODE}/{module}.yaml").exists()
 
-    def add(self, module: str, *arguments: str) -> None:
-        """Add a bundled module and the providers that it requires, and wait until it is healthy."""
+    def add(self, module: str, *arguments: str, wait: bool = True) -> None:
+        """Add a bundled module and the providers that it requires, and wait until it is healthy.
+
+        Without `wait`, only push the change. Calling this again then waits, and repeats any error.
+        """
         scenario = load_scenario(module)
         contracts = [each.get("module") for each in read_module(module)["requires"].values()]
         usual = [PROVIDERS[each] for each in contracts if each in PROVIDERS]
         for provider in getattr(scenario, "PROVIDERS", usual):
             if not self.has(provider):
-                self.add(provider)
+                self.add(provider, wait=False)
         if (self.home / f"hellas/spreads/{module}.yaml").exists():
             return  # it came with its provider
+        if self.has(module) and not wait:
+            return
         if not self.has(module):
             for each in (module, *_list_spreads(module)):
                 self._replace_images(each)
             if hasattr(scenario, "prepare"):
                 scenario.prepare(self)
             arguments = (*getattr(scenario, "ARGUMENTS", ()), *arguments)
-        self.sh(
-            shlex.join(["gitmesh", "add", module, f"--node={NODE}", "--yes", "--no-password", *arguments])
+        command = shlex.join(
+            ["gitmesh", "add", module, f"--node={NODE}", "--yes", "--no-password", *arguments]
         )
+        # A wait that times out exits with 1.
+        self.sh(command if wait else f"{command} --wait 0", check=wait)
 
     def deploy(self, message: str) -> None:
         """Commit and push all changes, and wait until the node has applied them."""
         self.sh(f"git add -A; git commit --allow-empty -qm {shlex.quote(message)}; git push -q; gitmesh sync")
 
-    def remove(self, module: str) -> None:
-        """Remove a module and its data."""
-        for each in _list_spreads(module):
-            self.sh(f"rm -rf spreads/{each}.yaml modules/{each}")
-        self.sh(f"gitmesh unassign {module} {NODE} --yes && rm -r modules/{module}")
-        self.deploy(f"Remove {module}")
+    def remove(self, *modules: str) -> None:
+        """Remove modules and their data."""
+        for module in modules:
+            for each in _list_spreads(module):
+                self.sh(f"rm -rf spreads/{each}.yaml modules/{each}")
+            self.sh(f"gitmesh unassign {module} {NODE} --yes && rm -r modules/{module}")
+        self.deploy(f"Remove {', '.join(modules)}")
         if orphans := " ".join(re.findall(r"(?m)^(o\d+) ", self.sh("git fetch -q && gitmesh purge"))):
             self.sh(f"gitmesh purge {orphans} --yes")
-            self.deploy(f"Purge {module}")
+            self.deploy("Purge their data")
             self.sh(f"gitmesh purge {orphans} --done")
             self.deploy("Remove the purge requests")
 
     def _replace_images(self, module: str) -> None:
-        """Point the machine's copy of the bundled module at images in the lab's registry."""
+        """Point the machine's copy of the bundled module at images that the machine can get."""
         file = (
             shutil.copytree(module_folder(module), self.home / "modules" / module, dirs_exist_ok=True)
             / "module.yaml"
         )
         for reference, image in select_images(module).items():
-            pushed = push_image(
-                self.enclosure, self.folder, reference.partition("@")[0].partition("/")[2], image
+            name = reference.partition("@")[0].partition("/")[2]
+            pinned = (
+                push_image(self.enclosure, self.folder, name, image) if UPSTREAM else store_image(name, image)
             )
-            file.write_text(re.sub(rf"{re.escape(reference)}(?![\w.@-])", pushed, file.read_text()))
+            file.write_text(re.sub(rf"{re.escape(reference)}(?![\w.@-])", pinned, file.read_text()))
 
 
 def _list_spreads(module: str) -> list[str]:
@@ -149,6 +160,10 @@ def boot_site(folder: Path, **spares: int) -> Iterator[Site]:
         around.start("rclone", "serve", "restic", *storage, log=folder / "backups.log")
         for each in booted.machines.values():
             each.write("etc/resolv.conf", f"nameserver {_SERVERS}\n")
+            each.write("usr/local/bin/restic", WRAPPER)
+            each.run("chmod", "755", "/usr/local/bin/restic")
+            if not UPSTREAM:
+                use_store(each)
         machine.write("etc/containers/containers.conf.d/authority.conf", _TRUST)
         shutil.copytree(MODULES, machine.home / "modules")
 

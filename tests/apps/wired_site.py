@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.apps.site import NODE, Site, boot_site
+from tests.apps.site import Site, boot_site
 from tests.lab.network import MESH
 
 SECOND = "athens"
@@ -30,10 +30,10 @@ def boot_two_nodes(folder: Path) -> Iterator[Site]:
 
 def add_services(site: Site) -> None:
     """Add what is missing. Mail and metrics come last, so they must connect to a running Gitea."""
-    for module in ("postgres", "seaweedfs", "gitea", "postfix", "prometheus"):
-        node = SECOND if module == "gitea" else NODE
-        if not (site.home / f"hellas/assignments/{node}/{module}.yaml").exists():
-            site.add(module, "--node", node)
+    site.add("seaweedfs", wait=False)
+    site.add("gitea", "--node", SECOND)
+    site.add("postfix", wait=False)
+    site.add("prometheus")
     site.sh("gitmesh sync")
 
 

@@ -16,12 +16,21 @@ infrared-protocols==10.5.0 isal==1.8.0 matter-ble-proxy==0.7.1 matter-python-cli
 numpy==2.3.2 openai==3.26.0 pymicro-vad==1.0.1 PyNaCl==1.6.2 pyotp==2.10.0 PyQRCode==1.2.1
 pyspeex-noise==1.0.2 PyTurboJPEG==1.8.3 rf-protocols==4.3.0 serialx==1.15.1
 """
+# Compiling all integrations would take minutes. Importing the default ones saves that work at every start.
+_COMPILE = """python3 -c '
+import importlib, json, pathlib
+from homeassistant import __main__, bootstrap, components
+manifest = json.loads(pathlib.Path(components.__path__[0], "default_config/manifest.json").read_text())
+for name in (*manifest["dependencies"], *bootstrap.DEFAULT_INTEGRATIONS):
+    importlib.import_module(f"homeassistant.components.{name}")
+'"""
 
 IMAGES = {
     "ghcr.io/home-assistant/home-assistant": AppImage(
         conda=("python=3.14", "pip"),
         pypi=("homeassistant==2026.11.0", *_REQUIREMENTS.split(), "--no-compile"),
         files={"init": "#!/bin/sh\nexec python3 -m homeassistant --config /config --skip-pip\n"},
+        run=_COMPILE,
         changes=('ENTRYPOINT ["/init"]',),
     )
 }

@@ -13,14 +13,20 @@ export PGADMIN_SETUP_PASSWORD="$(cat "$PGADMIN_DEFAULT_PASSWORD_FILE")"
 exec gunicorn --chdir /pgadmin4 --bind "$PGADMIN_LISTEN_ADDRESS:$PGADMIN_LISTEN_PORT" \\
     --timeout 0 --threads 25 pgAdmin4:app
 """
+# Compiling everything would take minutes, mostly for the cloud providers' libraries. One start compiles
+# the modules that later starts need.
+_RUN = """
+ln -s /opt/conda/lib/python3.13/site-packages/pgadmin4 / && useradd --uid 5050 --gid 0 pgadmin
+cd /pgadmin4 && PGADMIN_SETUP_EMAIL=a@example.org PGADMIN_SETUP_PASSWORD=temporary python -c 'import pgAdmin4'
+rm -r /var/lib/pgadmin /var/log/pgadmin
+"""
 
 IMAGES = {
     "docker.io/dpage/pgadmin4": AppImage(
         conda=("python=3.13", "pip"),
-        # Compiling would take minutes, mostly for the cloud providers' libraries.
         pypi=("pgadmin4==9.18", "gunicorn==23.0.0", "--no-compile"),
         files={"entrypoint.sh": _ENTRYPOINT},
-        run="ln -s /opt/conda/lib/python3.13/site-packages/pgadmin4 / && useradd --uid 5050 --gid 0 pgadmin",
+        run=_RUN,
         changes=("USER 5050", 'ENTRYPOINT ["/entrypoint.sh"]'),
     )
 }
