@@ -31,3 +31,8 @@ jobs:
           sudo apt-get install -y -qq postgresql redis-server rabbitmq-server caddy docker-registry graphviz skopeo strace
       - name: Test
         run: ./dev test --all
+      - name: List the slow files
+        if: ${{ !cancelled() }}
+        run: |
+          .venv/bin/python -m tests.durations
+          { echo '```'; cat tests/slow_files.tsv; echo '```'; } >> "$GITHUB_STEP_SUMMARY"
