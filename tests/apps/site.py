@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.apps.bundled import MODULES, UPSTREAM, load_scenario, module_folder, read_module, select_images
 from tests.apps.cheap_restic import WRAPPER
-from tests.apps.image_store import store_image, use_store
+from tests.apps.image_store import lab_name, store_image, use_store
 from tests.lab.enclosure import ENVIRONMENT, Enclosure, run_on_host
 from tests.lab.lab import lab
 from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
@@ -126,7 +126,7 @@ class Site:
             / "module.yaml"
         )
         for reference, image in select_images(module).items():
-            name = reference.partition("@")[0].partition("/")[2]
+            name = lab_name(reference)
             pinned = (
                 push_image(self.enclosure, self.folder, name, image) if UPSTREAM else store_image(name, image)
             )

@@ -65,6 +65,10 @@ def read_causes(site: Site) -> dict[str, str]:
     return {each["subject"]: each["reason"] for each in status["causes"]}
 
 
+def start_pull(site: Site) -> None:
+    site.sh("systemctl start gitmesh.service", check=False)
+
+
 def query(provider: App, sql: str) -> list[str]:
     return provider.exec("provider", "sqlite3", "-cmd", ".timeout 10000", "/data/sso.db", sql).split()
 
@@ -223,10 +227,12 @@ def test_outage_denies_access_and_status_names_it(site: Site, provider: App, con
     try:
         assert not is_admitted(provider.browser())
         wait_until(lambda: not is_admitted(browser))
+        start_pull(site)
         wait_until(lambda: list(read_causes(site)) == [f"sso@{NODE}"])
         print(site.sh("gitmesh status", check=False))
     finally:
         site.sh(f"systemctl start hellas.sso.{container}")
+    start_pull(site)
     wait_until(lambda: not read_causes(site))
     assert browser.get(BOARD).text == BOARD_TEXT
 
