@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from gitmesh.app.nodes.install import PACKAGES
 from gitmesh.build_info import LOCK_FILE
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import DUAL_STACK, AssignmentSpec, Declaration, GuardSpec, PublishSpec
@@ -22,7 +21,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.host.node.firewall import UFW_ALLOW_DNS, ufw_allow
 from tests.host.runtimes.booted.benches import with_image
 from tests.host.runtimes.booted.full_declaration import ADDRESS, HOSTS, MESH, box, text
-from tests.lab.debian import bare_debian, install_packages, offer_packages
+from tests.lab.debian import install_packages, node_debian, offer_packages
 from tests.lab.lab import lab
 from tests.lab.machine import Machine
 from tests.real import PROJECT
@@ -143,13 +142,11 @@ def add_ipv6(machine: Machine, number: int) -> None:
 
 @pytest.fixture(scope="module", params=["bookworm", "trixie"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    folder, bare = tmp_path_factory.mktemp("lab") / "machines", {"athens": bare_debian(request.param)}
+    folder, bare = tmp_path_factory.mktemp("lab") / "machines", {"athens": node_debian(request.param)}
     with lab(folder, {"athens": 11, "sparta": 12}, bare=bare) as booted:
         node, peer = booted["athens"], booted["sparta"]
         offer_packages(node)
         install = (
-            "apt-get -qq update; apt-get -qq -o Dpkg::Options::=--force-confold "
-            f"install --no-install-recommends {' '.join(PACKAGES)}; "
             "python3 -m venv /opt/venv; "
             f"/opt/venv/bin/pip install --quiet --no-compile -r {PROJECT / LOCK_FILE}"
         )
