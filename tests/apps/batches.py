@@ -67,7 +67,10 @@ class Applications:
             modules = [each for each in batch if each == module or (each, grade) in self._selected]
             self._remove_all_but(batch)
             self._run(modules, "runs")
-            self._run(modules, grade)
+            if grade != "runs":
+                # `add` does not wait for the logins that backups use. Each check finds its own failures.
+                self.site.sh("gitmesh sync", check=False)
+                self._run(modules, grade)
         if error := self._errors[module, grade]:
             raise error
         return App(self.site, module)
