@@ -23,7 +23,7 @@ _MESSAGE_LINES = 40
 
 
 def pytest_addoption(parser):
-    default = (os.cpu_count() or 1) + 1
+    default = os.cpu_count() or 1
     parser.addoption("--labs", type=int, default=default, help="workers that may boot machines at once")
 
 
