@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -11,18 +13,21 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.definition.podman_limits import CAPABILITIES, podman_warnings
 from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.mesh import Module
 from gitmesh.host.runtimes.run_options import _bind_option, _health_options, _passthrough_options
 from gitmesh.repo.load.commit import load
-from tests.catalogue.test_check_vs_lint import DATA, job, mesh, warned_by_check
+from tests.cli.mesh_setup import gitmesh
 from tests.host.runtimes.booted.image import image_root
 from tests.lab.machine import _CONTAINERS
 from tests.real import require
+from tests.template import TEMPLATE
 
 IMAGE = "localhost/box:1"
+DATA = "requires: {data: {host: directory, owner: '999:999', mode: '0700'}}"
 SETTINGS = [
     # The setting, a value that works, and values that do not.
     ("limits: {memory: %s}", "16M", "512", "64k"),
@@ -43,6 +48,14 @@ NAMES = [("a__b/c--d.e", True), ("App", False), ("a//b", False), ("a-", False), 
 Podman = Callable[..., subprocess.CompletedProcess[bytes]]
 
 
+def mesh(setting: str, more: str, image: str = "app:1") -> dict[str, bytes]:
+    """Return the template plus an assigned module whose container has `setting`."""
+    container = f"{{image: 'docker.io/library/{image}@sha256:{'0' * 64}', {setting}}}"
+    module = f"module: app\n{more}\ncontainers:\n  app: {container}\n"
+    added = {"modules/app/module.yaml": module.encode(), "assignments/athens/app.yaml": b""}
+    return {**open_mesh(TEMPLATE).files, **added}
+
+
 def module_with(setting: str, image: str = "app:1") -> Module:
     loaded, _ = load(mesh(setting, DATA if "data" in setting else "", image))
     return loaded.modules["app"]
@@ -58,8 +71,13 @@ def test_warns_about_invalid_image_names() -> None:
 
 
 def test_check_and_lint_warn_once_about_an_inherited_value(tmp_path: Path) -> None:
-    files = mesh("limits: {memory: 512}", job("[migrate]"))
-    assert warned_by_check(tmp_path, files) == ["schema"]
+    files = mesh("limits: {memory: 512}", "jobs: {first: {at: init, like: app, command: [migrate]}}")
+    for path, blob in files.items():
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_bytes(blob)
+    text, data = (gitmesh("check", "--repo", tmp_path, "--format", form) for form in ("text", "json"))
+    assert [each["code"] for each in json.loads(data.stdout)["warnings"]] == ["schema"]
+    assert text.exit_code == 0 and re.findall(r"warning\[(.*?)\]", text.stderr) == ["schema"]
     assert [each.at.keys for each in lint(files).warnings] == [("containers", "app", "limits", "memory")]
 
 
