@@ -59,7 +59,7 @@ class Scratch(Struct):
         self.worktree.git("update-index", "--add", "--remove", "--", *files)
         if not self.worktree.changed_paths("--staged"):
             return
-        # A relative `core.hooksPath` may name a folder that git does not track.
+        # The configured hooks may be in a relative folder that git does not track.
         hooks = self.clone.git_path("--git-path", "hooks")
         settings = ("-c", f"core.hooksPath={hooks}", *self._fallback_identity())
         failed = "`git commit` failed in a temporary worktree, which has none of your untracked files"

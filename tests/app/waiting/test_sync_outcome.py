@@ -148,6 +148,6 @@ def test_removal_stops_at_the_first_failed_deploy(tmp_path: Path, monkeypatch: p
         pytest.fail("the removal kept waiting")
 
     monkeypatch.setattr("gitmesh.app.waiting.await_deployment.sync_rounds", rounds)
-    monkeypatch.setattr("gitmesh.app.remove_node.waits.open_mesh", lambda _: None)
+    monkeypatch.setattr("gitmesh.app.remove_node.waits.open_mesh", lambda *_: None)
     with pytest.raises(CommandError, match="gitmesh-controller@delphi"):
         RemovalWaits(tmp_path, 120, print).running(["web@athens"], "delphi")

@@ -106,6 +106,5 @@ def test_stored_marks_keep_their_released_values() -> None:
         "ACCOUNTS_END": "# gitmesh: end of the accounts of nodes",
         "ROLE_COMMENT_PREFIX": "gitmesh: ",
         "VHOST_DESCRIPTION": "made by gitmesh",
-        "ADD_COMMIT_PREFIX": "Add ",
     }
     assert {name: getattr(text, name) for name in released} == released

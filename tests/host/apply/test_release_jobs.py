@@ -256,12 +256,14 @@ def test_loaded_dump_is_migrated(node: ReleaseNode, monkeypatch: pytest.MonkeyPa
         return CliRunner().invoke(restore, words, catch_exceptions=False).exit_code
 
     replacements = {
-        "app.nodes.mesh_status.fetch_published": lambda *_: Mock(declarations=lambda: {"athens": release(1)}),
-        "app.nodes.access.this_node": lambda _: None,
-        "app.nodes.access.local_declaration": lambda _: release(1),
-        "app.nodes.access.route_to": lambda name, _: Route(name),
-        "app.nodes.ssh.run_over_ssh": ssh,
-        "app.restore.run_over_ssh": ssh,
+        "app.status.mesh_status.fetch_published": lambda *_: Mock(
+            declarations=lambda: {"athens": release(1)}
+        ),
+        "app.remote.access.this_node": lambda _: None,
+        "app.remote.access.local_declaration": lambda _: release(1),
+        "app.remote.access.route_to": lambda name, _: Route(name),
+        "app.remote.ssh.run_over_ssh": ssh,
+        "app.backup.restore_dump.run_over_ssh": ssh,
         "host.data.drivers.database.databases_of": lambda _: [database],
         "cli.commands.restore.restore_database": lambda *_: (database, Mock(tables=1, remarks=(), kept=None)),
     }
