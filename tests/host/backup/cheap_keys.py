@@ -9,7 +9,7 @@ import hashlib
 import json
 import os
 import re
-from base64 import b64encode
+from base64 import b64decode, b64encode
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
@@ -32,6 +32,17 @@ def use_cheap_keys(monkeypatch, folder):
         return b""
 
     monkeypatch.setattr(Repository, "run", run_or_create)
+
+
+def cheapen_key_file(key_file, password):
+    """Return a key file with the same master key as one that restic wrote."""
+    key = json.loads(key_file)
+    cost = {"n": key["N"], "r": key["r"], "p": key["p"], "maxmem": 1 << 30}
+    user_key = hashlib.scrypt(password, salt=b64decode(key["salt"]), dklen=64, **cost)
+    sealed = b64decode(key["data"])
+    master = json.loads(_aes_ctr(user_key[:32], sealed[:16], sealed[16:-16]))
+    parts = master["encrypt"], master["mac"]["k"], master["mac"]["r"]
+    return _key_file(b"".join(map(b64decode, parts)), password)
 
 
 def _create_repository(folder, password):

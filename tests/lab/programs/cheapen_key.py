@@ -1,14 +1,15 @@
 """Give a new S3 repository a key that is quick to open. The arguments are those of `restic init`."""
 
+import hashlib
+import io
 import os
 import re
 import sys
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from minio import Minio
 
-from tests.host.backup.cheap_keys import _replace_key
+from tests.host.backup.cheap_keys import cheapen_key_file
 
 options = dict(each.partition("=")[::2] for each in sys.argv[1:])
 url = Path(options["--repository-file"]).read_text().strip()
@@ -17,9 +18,8 @@ user, secret = re.findall("`(.*)`", Path(os.environ["AWS_SHARED_CREDENTIALS_FILE
 storage = Minio(server, access_key=user, secret_key=secret, secure=False)
 
 (key,) = (each.object_name for each in storage.list_objects(bucket, f"{repository}/keys/"))
-with TemporaryDirectory(dir="/dev/shm") as folder:
-    storage.fget_object(bucket, key, f"{folder}/key")
-    _replace_key(Path(folder, "key"), Path(options["--password-file"]).read_bytes().strip())
-    (cheap,) = Path(folder).iterdir()
-    storage.fput_object(bucket, f"{repository}/keys/{cheap.name}", str(cheap))
+password = Path(options["--password-file"]).read_bytes().strip()
+cheap = cheapen_key_file(storage.get_object(bucket, key).data, password)
+name = f"{repository}/keys/{hashlib.sha256(cheap).hexdigest()}"
+storage.put_object(bucket, name, io.BytesIO(cheap), len(cheap))
 storage.remove_object(bucket, key)
