@@ -15,6 +15,7 @@ import signal
 import socket
 import subprocess
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -116,6 +117,10 @@ def is_open(port: int) -> bool:
     return True
 
 
+_RECENT_PORTS: deque[int] = deque(maxlen=100)
+"""The kernel may offer a port twice before it is bound, and one SeaweedFS needs eight different ones."""
+
+
 def free_port(address: str = ADDRESS) -> int:
     """Return a port that is free on all addresses, because Caddy binds all of them."""
     while True:
@@ -124,7 +129,9 @@ def free_port(address: str = ADDRESS) -> int:
             port = int(probe.getsockname()[1])
         with socket.socket() as everywhere, suppress(OSError):
             everywhere.bind(("", port))
-            return port
+            if port not in _RECENT_PORTS:
+                _RECENT_PORTS.append(port)
+                return port
 
 
 Kind = TypeVar("Kind", bound=Server | PostgresServer)
