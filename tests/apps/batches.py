@@ -31,6 +31,7 @@ _TOGETHER = (
     ("mariadb", "n8n", "mediawiki", "ntfy", "radicale", "registry", "syncthing", "wordpress"),
 )
 _OUTCOMES = (Exception, pytest.fail.Exception, pytest.skip.Exception)
+"""How a check can end. Each outcome is kept for its own test, so that the rest of the batch continues."""
 
 
 def list_batches() -> list[Sequence[str]]:

@@ -53,7 +53,7 @@ def main() -> None:
     try:
         with suppress(KeyboardInterrupt), TemporaryDirectory(prefix="lab.") as folder:
             keep_running(Path(folder), options.spares, not options.no_start)
-    except (pytest.skip.Exception, pytest.fail.Exception) as problem:
+    except (pytest.skip.Exception, pytest.fail.Exception) as problem:  # how the lab's helpers report errors
         sys.exit(f"dev: {problem}")
 
 

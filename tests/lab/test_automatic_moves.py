@@ -20,8 +20,8 @@ from tests.lab.lab import Lab
 from tests.lab.machine import Machine
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, in_clone, password_in, run_on_laptop
 from tests.lab.snapshots import add_second_node, started_mesh
-from tests.lab.variants import soak_only
 from tests.real import PROJECT
+from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 MEGABYTES = int(os.environ.get("GITMESH_MOVE_MB", "20"))

@@ -22,7 +22,7 @@ from tests.lab.lab import Lab
 from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
 from tests.lab.snapshots import started_mesh
-from tests.lab.variants import soak_only
+from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 REPOSITORY = "acme/mesh"

@@ -25,8 +25,8 @@ from tests.lab.machine import Machine
 from tests.lab.quick_start import LAPTOP, SECOND, SECOND_SITE, SERVER, SITE, run_on_laptop
 from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.lab.snapshots import add_second_node, started_mesh
-from tests.lab.variants import soak_only
 from tests.real import PROJECT
+from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = {SERVER: "10.213.0.1", SECOND: "10.213.0.2"}

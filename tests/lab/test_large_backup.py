@@ -16,7 +16,7 @@ import pytest
 from tests.host.backup.storage_servers import CREDENTIAL
 from tests.lab.backup_mesh import RESTIC, URL, backup_mesh
 from tests.lab.mesh import FIRST_NODE
-from tests.lab.variants import soak_only
+from tests.soak import soak_only
 
 COUNTS = [int(each) for each in os.environ.get("GITMESH_LIBRARY_FILES", "1000").split(",")]
 pytestmark = [pytest.mark.system, pytest.mark.real]

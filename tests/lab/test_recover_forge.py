@@ -12,7 +12,7 @@ from tests.lab.debian import replace_root_login
 from tests.lab.enclosure import in_network_of
 from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
-from tests.lab.variants import soak_only
+from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 

@@ -22,10 +22,10 @@ from tests.lab.notes_project import COMMANDS, build, create_project, module
 from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
 from tests.lab.snapshots import add_second_node, started_mesh
-from tests.lab.variants import RUNS_VARIANTS
+from tests.soak import IS_EXHAUSTIVE
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-SITES = {SECOND: "notes.example.org"} | ({SERVER: "notes-edge.example.org"} if RUNS_VARIANTS else {})
+SITES = {SECOND: "notes.example.org"} | ({SERVER: "notes-edge.example.org"} if IS_EXHAUSTIVE else {})
 FAULTS = {2: "migration", 3: "crash", 4: "500"}
 """The bad versions, which follow the first."""
 GOOD = range(5, 5 + int(os.environ.get("GITMESH_RELEASES", "2")))

@@ -26,8 +26,8 @@ from tests.lab.machine import Machine
 from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, password_in
 from tests.lab.snapshots import started_mesh
-from tests.lab.variants import soak_only
 from tests.lab.workstation import REPOSITORY, Workstation
+from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 MEGABYTES = int(os.environ.get("GITMESH_REPLACE_MB", "20"))

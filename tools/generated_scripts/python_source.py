@@ -109,7 +109,7 @@ def _render(origin: str, site: _Site, names: Mapping[str, object]) -> Iterator[S
             samples[runner.parameter] = "true"  # its callers' scripts are checked separately
     try:
         texts = set(evaluate(site.expression, function.body if function else (), names, samples))
-    except Exception as error:
+    except Exception as error:  # the expression is arbitrary source code
         problem = f"{origin}:{line}: cannot render this script ({error!r})"
         raise UnrenderedScriptError(f"{problem}; see tools/generated_scripts/samples.py") from error
     for text in sorted(map(str, texts)):
