@@ -39,7 +39,7 @@ def pytest_collection_modifyitems(config, items):
     if not hasattr(config, "workerinput"):
         return
     items[:] = _slowest_files_first(items)
-    if any(each.nodeid.startswith(BOOTING) and tier_of(each) == "system" for each in items):
+    if any(each.nodeid.startswith(BOOTING) and tier_of(each) in ("system", "soak") for each in items):
         config.pluginmanager.register(LabPriority())
 
 

@@ -2,11 +2,7 @@
 
 import os
 
-import pytest
-
 IS_EXHAUSTIVE = os.environ.get("GITMESH_EXHAUSTIVE") == "1"
-soak_only = pytest.mark.skipif(not IS_EXHAUSTIVE, reason="it repeats a long scenario: ./dev soak runs it")
-"""The mark for a scenario that repeats another one under different conditions."""
 
 
 def cases(*usual, soak):

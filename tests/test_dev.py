@@ -156,7 +156,11 @@ SMALL_TOOLS = {"openssh-client", "openssl", "procps"}
         ("tests/host --quick", ("unit",), set()),
         ("tests/vault/test_store.py", TIERS, {"go-sops"}),
         ("tests/cli/commands/test_graph.py::test_x", TIERS, {"graphviz"}),
-        ("--all", TIERS, {each.name for each in software.load_packages()}),
+        (
+            "--all",
+            ("unit", "smoke", "integration", "system"),
+            {each.name for each in software.load_packages()},
+        ),
     ],
 )
 def test_arguments_select_tiers_and_packages(dev, monkeypatch, arguments, tiers, packages):

@@ -19,6 +19,8 @@ class TestSystem:
     def test_inherited(self): ...
     @pytest.mark.smoke
     def test_overridden(self): ...
+    @pytest.mark.parametrize("size", [pytest.param("large", marks=pytest.mark.soak)])
+    def test_variant(self, size): ...
 """
 
 
@@ -30,7 +32,13 @@ def collect(*arguments):
 
 @pytest.mark.parametrize(
     ("tier", "name"),
-    [("unit", "plain"), ("smoke", "overridden"), ("integration", "real"), ("system", "inherited")],
+    [
+        ("unit", "plain"),
+        ("smoke", "overridden"),
+        ("integration", "real"),
+        ("system", "inherited"),
+        ("soak", "variant"),
+    ],
 )
 def test_the_closest_marker_selects_the_tier(tmp_path, tier, name):
     (tmp_path / "test_marked.py").write_text(MARKED)

@@ -1,6 +1,6 @@
 """A pytest plugin that selects tests by tier."""
 
-TIERS = ("unit", "smoke", "integration", "system")
+TIERS = ("unit", "smoke", "integration", "system", "soak")
 
 
 def tier_of(item):

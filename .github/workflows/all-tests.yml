@@ -30,9 +30,9 @@ jobs:
           sudo apt-get update -qq
           sudo apt-get install -y -qq postgresql redis-server rabbitmq-server caddy docker-registry graphviz skopeo strace
       - name: Test
-        run: ./dev test --all
+        run: ./dev test tests # unlike --all, a path includes the soak tier
       - name: List the slow files
         if: ${{ !cancelled() }}
         run: |
-          .venv/bin/python -m tests.durations
+          .venv/bin/python -m tests.durations build/durations/last.tsv
           { echo '```'; cat tests/slow_files.tsv; echo '```'; } >> "$GITHUB_STEP_SUMMARY"

@@ -15,8 +15,9 @@ from tests.apps.site import NODE, PROVIDERS, Site
 
 SHARED = (*PROVIDERS.values(), "sso")
 """Modules that stay on the machine once a test has needed them."""
+FIRST_BATCH = ("caddy", "postgres", "sso", "gitea", "miniflux", "overview", "pgadmin", "synapse")
 _TOGETHER = (
-    ("caddy", "postgres", "sso", "gitea", "miniflux", "overview", "pgadmin", "synapse"),
+    FIRST_BATCH,
     # Applications with single sign-on would also connect to these providers.
     (
         "sso-external",

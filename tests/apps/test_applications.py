@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.apps.batches import Applications, check_first_visit, list_checks
+from tests.apps.batches import FIRST_BATCH, Applications, check_first_visit, list_checks
 from tests.apps.bundled import select_images
 from tests.apps.grades import grading
 from tests.apps.site import Site, boot_site
@@ -34,7 +34,13 @@ def applications(request: pytest.FixtureRequest) -> Iterator[Applications]:
         yield Applications(site, selected)
 
 
-@pytest.mark.parametrize(("module", "grade"), list_checks())
+def with_tier(module: str, grade: str) -> object:
+    """Leave most restores to the soak tier. Those of the first batch cover databases, files and keys."""
+    is_repeat = grade == "restores" and module not in FIRST_BATCH
+    return pytest.param(module, grade, marks=[pytest.mark.soak] if is_repeat else [])
+
+
+@pytest.mark.parametrize(("module", "grade"), [with_tier(*each) for each in list_checks()])
 def test_application(applications: Applications, module: str, grade: str) -> None:
     try:
         with grading(module, grade) as software:

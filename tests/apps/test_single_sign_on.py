@@ -220,7 +220,7 @@ def test_sign_in_works_after_client_secrets_rotate(site: Site, provider: App) ->
     assert 'value="group:family"' in open_session(gitea).get("/-/admin/auths/1").text
 
 
-@pytest.mark.parametrize("container", ["forward-auth", "provider"])
+@pytest.mark.parametrize("container", ["forward-auth", pytest.param("provider", marks=pytest.mark.soak)])
 def test_outage_denies_access_and_status_names_it(site: Site, provider: App, container: str) -> None:
     browser = open_board(provider, MEMBER)
     site.sh(f"systemctl stop hellas.sso.{container}")
@@ -249,6 +249,7 @@ def test_client_is_removed_with_its_requirement(site: Site, provider: App) -> No
     assert "Password" in login["visible"] and "sso" not in login["visible"]
 
 
+@pytest.mark.soak
 def test_external_provider_serves_applications_and_routes(site: Site) -> None:
     """Miniflux has its own client, and Gitea shares the client of the routes."""
     site.add("sso-external")
@@ -274,6 +275,7 @@ def test_external_provider_serves_applications_and_routes(site: Site) -> None:
     assert gitea.url == f"https://gitea.{DOMAIN}/" and "dwho" in gitea.text
 
 
+@pytest.mark.soak
 def test_status_names_an_external_outage(site: Site) -> None:
     site.sh(f"systemctl stop {sso_external.UNIT}")
     assert Browser(site, BOARD).get("/").status_code == 502

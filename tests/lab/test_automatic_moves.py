@@ -21,7 +21,6 @@ from tests.lab.machine import Machine
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, in_clone, password_in, run_on_laptop
 from tests.lab.snapshots import add_second_node, started_mesh
 from tests.real import PROJECT
-from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 MEGABYTES = int(os.environ.get("GITMESH_MOVE_MB", "20"))
@@ -146,7 +145,7 @@ def extra_pulls(booted: Lab) -> Iterator[None]:
         booted[name].shell("systemctl stop extra")
 
 
-@soak_only
+@pytest.mark.soak
 def test_restart_for_comparison(booted: Lab, record_property: Record) -> None:
     """A move's downtime includes this time, which Gitea itself needs."""
     with writing_client(booted, record_property):
@@ -171,6 +170,7 @@ def test_move_loses_no_acknowledged_write(booted: Lab, record_property: Record) 
     assert new.shell(digest) == old.shell(digest)
 
 
+@pytest.mark.soak
 def test_source_restarts_after_a_power_cut_only_until_it_is_fenced(
     booted: Lab, record_property: Record
 ) -> None:
@@ -201,6 +201,7 @@ def test_source_restarts_after_a_power_cut_only_until_it_is_fenced(
         wait_until(booted, lambda: is_active(new))
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("extra_pulls")
 def test_consumer_follows_its_moving_provider(booted: Lab, record_property: Record) -> None:
     with writing_client(booted, record_property):
@@ -208,6 +209,7 @@ def test_consumer_follows_its_moving_provider(booted: Lab, record_property: Reco
         wait_until(booted, lambda: is_active(booted[SECOND], "example.postgres.postgres.service"))
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("extra_pulls")
 def test_directory_moves_to_a_mount_point(booted: Lab, record_property: Record) -> None:
     node = booted[SECOND]

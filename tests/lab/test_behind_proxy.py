@@ -149,6 +149,7 @@ def test_only_the_proxy_reaches_caddy(booted: Lab) -> None:
     check_only_the_proxy_reaches_caddy(booted)
 
 
+@pytest.mark.soak
 def test_forward_authentication_and_oidc(booted: Lab) -> None:
     module = (
         shutil.copytree(module_folder("sso"), booted[LAPTOP].home / "example/modules/sso") / "module.yaml"
@@ -170,6 +171,7 @@ def test_forward_authentication_and_oidc(booted: Lab) -> None:
     assert [(each["status"], each["url"]) for each in pages] == expected
 
 
+@pytest.mark.soak
 def test_proxy_on_another_machine(booted: Lab) -> None:
     request = f"{FORGED} http://{PUBLIC}:{PORT}/api/healthz"
     assert deploy(booted, set_proxy(laptop_address(booted))) == 0
@@ -178,6 +180,7 @@ def test_proxy_on_another_machine(booted: Lab) -> None:
     assert booted.outside("sh", "-c", f"{CURL} --noproxy '*' {request}", check=False).said == NO_CONNECTION
 
 
+@pytest.mark.soak
 def test_removing_the_setting_too_early_is_rolled_back(booted: Lab) -> None:
     assert deploy(booted, f"{set_proxy('')} && sed -i '/http: {PORT}/d' assignments/{SERVER}/caddy.yaml") != 0
     in_clone(booted, AWAIT_SITE)
@@ -188,6 +191,7 @@ def test_removing_the_setting_too_early_is_rolled_back(booted: Lab) -> None:
     assert visit_in_container(booted, f"{FORGED} http://{PUBLIC}:{PORT}") == NO_CONNECTION
 
 
+@pytest.mark.soak
 def test_caddy_takes_over_from_nginx_and_back(booted: Lab) -> None:
     booted[SERVER].shell("systemctl stop nginx")
     booted[SERVER].run("gitmesh", "pull", "--retry", check=False, within=600)
@@ -199,6 +203,7 @@ def test_caddy_takes_over_from_nginx_and_back(booted: Lab) -> None:
     in_clone(booted, AWAIT_SITE)
 
 
+@pytest.mark.soak
 def test_reboot_restores_the_site_and_the_guard(booted: Lab) -> None:
     reboot(booted, booted[SERVER])
     in_clone(booted, AWAIT_SITE)

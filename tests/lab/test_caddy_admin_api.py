@@ -10,7 +10,7 @@ from tests.lab.manual_mesh import NO_AUTHORITY, deployed_lab
 from tests.lab.mesh import FIRST_NODE
 from tests.world import with_api_at_a_port
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G12")]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("G12")]
 MODULE = "modules/caddy/module.yaml"
 INNER = "podman inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' hellas.caddy.caddy"
 SITE = "curl -sk -m 5 -o /dev/null -w '%{http_code}' --resolve git.example.org:443:127.0.0.1"

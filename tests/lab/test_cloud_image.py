@@ -261,6 +261,7 @@ def test_allow_list_sees_the_ipv6_client(booted: Lab) -> None:
     assert site_status(booted, f"-6 --interface {STRANGER}") == 403
 
 
+@pytest.mark.soak
 def test_commit_disables_and_enables_ipv6(booted: Lab) -> None:
     database = "podman inspect -f {{.Id}} example.postgres.postgres"
     before, port = booted[SERVER].shell(database), git_ssh_port(booted[SECOND])
@@ -275,6 +276,7 @@ def test_commit_disables_and_enables_ipv6(booted: Lab) -> None:
     assert booted[SERVER].shell(database) == before
 
 
+@pytest.mark.soak
 def test_doctor_adds_the_missing_ufw_rule(booted: Lab) -> None:
     server = booted[SERVER]
     server.shell("sed -i /podman/d /etc/ufw/after6.rules && ufw reload")
@@ -284,6 +286,7 @@ def test_doctor_adds_the_missing_ufw_rule(booted: Lab) -> None:
     assert site_status(booted, "-6") == 200
 
 
+@pytest.mark.soak
 def test_upgrade_adds_the_ufw_rule_that_older_nodes_lack(booted: Lab) -> None:
     def planned_state():
         plan = in_clone(booted, f"gitmesh upgrade {SERVER} --dry-run --format json 2> /dev/null")
@@ -297,6 +300,7 @@ def test_upgrade_adds_the_ufw_rule_that_older_nodes_lack(booted: Lab) -> None:
     assert (site_status(booted, "-6"), planned_state()) == (200, "current")
 
 
+@pytest.mark.soak
 def test_ipv6_survives_a_reboot(booted: Lab) -> None:
     for name in (SERVER, SECOND):
         reboot(booted, booted[name])
@@ -306,6 +310,7 @@ def test_ipv6_survives_a_reboot(booted: Lab) -> None:
     await_site(booted, "-6")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", [SERVER, SECOND])
 def test_only_public_ports_are_open_without_a_firewall(booted: Lab, name: str) -> None:
     machine, address = booted[name], ipv6_of(booted, name)
@@ -320,6 +325,7 @@ def test_only_public_ports_are_open_without_a_firewall(booted: Lab, name: str) -
     assert not is_open(booted, address, network["Ports"]["3000/tcp"][0]["HostPort"])
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("name", "damage"), [(SERVER, "ip6tables -t nat -F"), (SECOND, f"echo 0 > {SETTINGS}/all/forwarding")]
 )
@@ -332,11 +338,13 @@ def test_pull_restores_ipv6(booted: Lab, name: str, damage: str) -> None:
     assert is_open(booted, booted.addresses[name], port)
 
 
+@pytest.mark.soak
 def test_leave_disables_forwarding(booted: Lab) -> None:
     booted[SECOND].shell(f"gitmesh leave --yes && grep -x 0 {SETTINGS}/all/forwarding")
     booted[SECOND].shell("! podman network ls | grep example && ! ls /usr/local/libexec/gitmesh*")
 
 
+@pytest.mark.soak
 def test_site_stays_on_ipv4_if_ipv6_is_disabled(booted: Lab) -> None:
     server = booted[SERVER]
     server.shell(f"echo 1 > {SETTINGS}/all/disable_ipv6 && systemctl restart example.caddy.caddy.service")

@@ -20,7 +20,7 @@ from tests.lab.quick_start import LAPTOP, SECOND, SECOND_SITE, SERVER, SITE, run
 from tests.lab.snapshots import started_mesh
 from tests.real import PROJECT
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 MODULE = "modules/gitea/module.yaml"
 SYNC = "git push -q 2> /dev/null && gitmesh sync --wait 5 --format json > ~/synced.json"
 Timed = Callable[[str, str], None]

@@ -22,7 +22,6 @@ from tests.lab.lab import Lab
 from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, run_on_laptop
 from tests.lab.snapshots import started_mesh
-from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 REPOSITORY = "acme/mesh"
@@ -120,7 +119,7 @@ def test_good_pull_request_runs_and_shows_its_status(scene: Scene, record_proper
     scene.run("gitmesh audit")
 
 
-@soak_only
+@pytest.mark.soak
 def test_each_everyday_change_takes_one_command_and_a_merge(scene: Scene) -> None:
     styles = cycle(("merge", "squash"))
 

@@ -26,7 +26,6 @@ from tests.lab.quick_start import LAPTOP, SECOND, SECOND_SITE, SERVER, SITE, run
 from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.lab.snapshots import add_second_node, started_mesh
 from tests.real import PROJECT
-from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = {SERVER: "10.213.0.1", SECOND: "10.213.0.2"}
@@ -278,7 +277,7 @@ def test_rules_load_before_containers_at_boot(booted: Lab) -> None:
         booted[node].shell("systemctl enable --now gitmesh.timer")
 
 
-@pytest.mark.parametrize("firewall", ["nftables", "ufw", pytest.param("firewalld", marks=soak_only)])
+@pytest.mark.parametrize("firewall", ["nftables", "ufw", pytest.param("firewalld", marks=pytest.mark.soak)])
 def test_rules_survive_a_firewall_reload(booted: Lab, firewall: str) -> None:
     rules, (reload, stop) = "nft --terse list table inet gitmesh_guard", RELOADS[firewall]
     for machine in (booted[each] for each in NODES):

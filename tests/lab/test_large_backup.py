@@ -16,10 +16,9 @@ import pytest
 from tests.host.backup.storage_servers import CREDENTIAL
 from tests.lab.backup_mesh import RESTIC, URL, backup_mesh
 from tests.lab.mesh import FIRST_NODE
-from tests.soak import soak_only
 
 COUNTS = [int(each) for each in os.environ.get("GITMESH_LIBRARY_FILES", "1000").split(",")]
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 RESTICS = {"debian": "/usr/bin/restic", "0.18": f"{sys.prefix}/forge/bin/restic"}
 DATA = "/root/library"
 MODULE = """\
@@ -163,7 +162,7 @@ def last_pause(node):
     return (max(times) - min(times)) / 1000
 
 
-@pytest.mark.parametrize("restic", ["debian", pytest.param("0.18", marks=soak_only)])
+@pytest.mark.parametrize("restic", ["debian", "0.18"])
 @pytest.mark.parametrize("count", COUNTS)
 def test_every_restored_row_has_its_file(library, count, restic):
     node, peaks = library.lab[FIRST_NODE], []

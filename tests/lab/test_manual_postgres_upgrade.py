@@ -18,7 +18,7 @@ from tests.lab.registry import Registry
 from tests.lab.software import POSTGRES
 from tests.recipe_runner import recipes
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("G8")]
 BEGIN, UPGRADE, FINISH = (
     each.partition("\n")[2].replace("sparta", FIRST_NODE) for each in recipes()["Upgrade PostgreSQL manually"]
 )

@@ -99,6 +99,7 @@ def test_reader_cannot_push_and_clean_up_keeps_the_previous_image(booted):
     assert sorted(json.loads(listed)["Tags"]) == ["1", "2"]
 
 
+@pytest.mark.soak
 def test_recovery_restores_the_registry_first(booted):
     run(booted, f"gitmesh backup enable {STORAGE} --storage-key {CREDENTIAL} && gitmesh backup run")
     booted[SERVER].cut_power()
@@ -106,6 +107,7 @@ def test_recovery_restores_the_registry_first(booted):
     assert started_versions(booted[SPARE]) == "122"
 
 
+@pytest.mark.soak
 def test_application_moves_together_with_the_registry(booted):
     run(booted, f"gitmesh node add {SECOND} --on root@{booted.addresses[SECOND]} --yes")
     run(booted, f"gitmesh node remove {SERVER} --to {SECOND} {KEYS} --yes --dns-changed")

@@ -24,7 +24,7 @@ from tests.lab.notes_visitors import RATE, assert_served, start_visitors, summar
 from tests.lab.quick_start import SECOND, SERVER
 from tests.lab.workstation import Workstation
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 PRODUCTION, STAGING = "notes", "notes-staging"
 PREVIEWS = [f"{STAGING}-pr-{number}" for number in (1, 2, 3)]
 INSTANCES = [PRODUCTION, STAGING, *PREVIEWS]

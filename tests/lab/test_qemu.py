@@ -32,7 +32,7 @@ from tests.lab.registry import REGISTRY_ADDRESS
 from tests.lab.snapshots import install_gitmesh
 
 pytestmark = [
-    pytest.mark.system,
+    pytest.mark.soak,
     pytest.mark.real,
     pytest.mark.skipif(os.environ.get("GITMESH_QEMU") != "1", reason="emulation is slow: ./dev soak runs it"),
 ]

@@ -127,6 +127,7 @@ def test_node_in_another_network_uses_the_database(booted: Lab) -> None:
         assert not booted[name].shell(knock.format(booted.addresses[SERVER]), check=False)
 
 
+@pytest.mark.soak
 def test_second_node_is_replaced(booted: Lab) -> None:
     """Only packages and data directories remain, as after restoring a backup."""
     password = reveal_password(booted, SECOND)
@@ -141,6 +142,7 @@ def unattended_recipe(title: str) -> str:
     return f"set -e; cd example\n{recipe(title).replace(START, f'{START} --yes')}"
 
 
+@pytest.mark.soak
 def test_upgrade_reinstalls_gitmesh_and_commits_no_user_edits(booted: Lab) -> None:
     """The first node has a different build. The second lost its packages, as after a Python upgrade."""
     hook = "/srv/git/example.git/hooks/post-receive"
@@ -160,6 +162,7 @@ def test_upgrade_reinstalls_gitmesh_and_commits_no_user_edits(booted: Lab) -> No
     assert "pip install" not in run_on_laptop(booted, f"{START} --dry-run").said
 
 
+@pytest.mark.soak
 def test_undo_keeps_data_that_start_reuses(booted: Lab) -> None:
     password = reveal_password(booted, SERVER)
     run_on_laptop(booted, f"{START} --undo --yes")
@@ -185,6 +188,7 @@ def pull_until_healthy(booted: Lab) -> None:
     pytest.fail(output)
 
 
+@pytest.mark.soak
 def test_first_node_is_restored_from_an_outdated_backup(booted: Lab) -> None:
     """Only packages and images remain on the machine."""
     passwords = {SITE: reveal_password(booted, SERVER), SECOND_SITE: reveal_password(booted, SECOND)}

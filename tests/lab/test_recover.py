@@ -164,6 +164,7 @@ def test_site_returns_after_all_machines_are_destroyed(site: Site, record_proper
     )
 
 
+@pytest.mark.soak
 def test_removed_application_is_restored_with_its_database(site: Site) -> None:
     before, after = site.take_point()
     site.run("cd example && gitmesh unassign gitea --sync")
@@ -174,6 +175,7 @@ def test_removed_application_is_restored_with_its_database(site: Site) -> None:
     site.await_health()
 
 
+@pytest.mark.soak
 def test_mesh_on_a_forge_is_recovered_through_pull_requests(site: Site) -> None:
     with in_network_of(site.booted.network.enclosure.first), running_gitea(f"{WORLD}.1") as forge:
         (site.booted[LAPTOP].home / "forge-token").write_text(forge.create_token(*SETUP_SCOPES))

@@ -12,12 +12,11 @@ from tests.lab.debian import replace_root_login
 from tests.lab.enclosure import in_network_of
 from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, START, boot_machines, run_on_laptop
-from tests.soak import soak_only
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 
 
-@pytest.mark.parametrize("host", [SECOND, pytest.param(SERVER, marks=soak_only)], ids=["fresh", "surviving"])
+@pytest.mark.parametrize("host", [SECOND, SERVER], ids=["fresh", "surviving"])
 def test_machine_hosts_git_after_the_forge_is_lost(tmp_path: Path, host: str) -> None:
     with boot_machines(tmp_path / "machines") as booted:
         serve_storage(booted)

@@ -148,6 +148,7 @@ def test_rollback_keeps_the_newer_alembic_revision(booted: Lab) -> None:
         assert revision == f"v{GOOD[-1]}\n"
 
 
+@pytest.mark.soak
 def test_variable_change(booted: Lab) -> None:
     run(booted, "gitmesh set notes env.GREETING=hello --mesh --sync")
     assert serving(booted, "greeting") == {"hello"}
@@ -160,6 +161,7 @@ def test_database_password_rotation(booted: Lab) -> None:
     assert serving(booted, "login").isdisjoint(logins)
 
 
+@pytest.mark.soak
 def test_restart(booted: Lab) -> None:
     servers = serving(booted, "started")
     run(booted, f"printf 'notes@%s\\n' {' '.join(SITES)} | xargs -P 2 -n 1 gitmesh restart")

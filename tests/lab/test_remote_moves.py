@@ -18,7 +18,7 @@ from tests.lab.network import MESH
 from tests.lab.registry import Registry
 from tests.lab.software import POSTGRES, images
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 ORIGIN = f"ssh://git@{MESH}.13{REPO}"
 DATA = "/var/lib/mesh/notes/data"
 INIT = f"""\

@@ -27,7 +27,6 @@ from tests.lab.network import WORLD
 from tests.lab.quick_start import LAPTOP, SECOND, SERVER, SITE, password_in
 from tests.lab.snapshots import started_mesh
 from tests.lab.workstation import REPOSITORY, Workstation
-from tests.soak import soak_only
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 MEGABYTES = int(os.environ.get("GITMESH_REPLACE_MB", "20"))
@@ -141,7 +140,7 @@ def back_up_data(scene: Scene) -> None:
     (scene.point,) = scene.manual_points()
 
 
-@pytest.fixture(scope="module", params=["built-in", pytest.param("forge", marks=soak_only)])
+@pytest.fixture(scope="module", params=["built-in", pytest.param("forge", marks=pytest.mark.soak)])
 def scene(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     with started_mesh(tmp_path_factory, spares=[SUCCESSOR]) as lab, ExitStack() as stack:
         serve_storage(lab)
@@ -223,11 +222,13 @@ def test_writes_and_sign_in_outlast_the_old_server(scene: Scene) -> None:
     scene.assert_signs_in(scene.new)
 
 
+@pytest.mark.soak
 def test_new_controller_deploys(scene: Scene) -> None:
     scene.change(f"gitmesh set gitea env.SERVER={scene.new.name} --sync")
     assert f"SERVER={scene.new.name}" in scene.new.shell("podman exec example.gitea.gitea env").split()
 
 
+@pytest.mark.soak
 def test_new_vault_rotates_a_login(scene: Scene) -> None:
     reveal = f"gitmesh reveal gitea@{scene.new.name}.database --now --stdout 2> /dev/null"
     before = scene.run(reveal)
@@ -236,12 +237,14 @@ def test_new_vault_rotates_a_login(scene: Scene) -> None:
     scene.acknowledged()
 
 
+@pytest.mark.soak
 def test_new_server_backs_up(scene: Scene) -> None:
     earlier = scene.manual_points()
     scene.run("gitmesh backup run")
     assert scene.manual_points() > earlier
 
 
+@pytest.mark.soak
 def test_point_of_the_old_server_is_restored(scene: Scene) -> None:
     latest = max(scene.acknowledged(), key=int)
     scene.change(f"gitmesh restore gitea --at {scene.point} --yes")

@@ -23,7 +23,7 @@ from tests.lab.mesh import FIRST_NODE, LabMesh
 from tests.lab.quadlet import quadlet
 from tests.real import PROJECT
 
-pytestmark = [pytest.mark.system, pytest.mark.real]
+pytestmark = [pytest.mark.soak, pytest.mark.real]
 PULLS = int(os.environ.get("GITMESH_PULLS", "40"))
 IDLE_PERIODS = 5
 FOREIGN_LOG_LINES = (

@@ -23,7 +23,7 @@ from tests.years.operated_mesh import StuckError
 from tests.years.simulated_containers import Application
 from tests.years.year import Year, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
 SECTION = "Recover newer secrets"
 
 

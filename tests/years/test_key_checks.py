@@ -32,7 +32,7 @@ from tests.years.test_full_restore import (
 )
 from tests.years.year import Year, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("S49"), with_manual_moves]
 
 
 # --- Renames before the vault recovers the key ---

@@ -33,7 +33,7 @@ MEMBERS = 20
 
 
 @pytest.mark.real
-@pytest.mark.system
+@pytest.mark.soak
 def test_large_mesh_deploys_rotates_and_reports(record_property: Callable[[str, object], None]) -> None:
     require(
         os.geteuid() == 0 and find_postgres() and shutil.which("caddy"), "needs root, PostgreSQL and Caddy"

@@ -21,7 +21,7 @@ from tests.world import DAY, git
 from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
 from tests.years.year import Year, copy, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
 
 USUAL = "/var/lib/mesh/notes/files"
 PLACE, MOVE = "place notes@athens files /srv/notes", "move notes@athens delphi"

@@ -14,7 +14,7 @@ from tests.soak import cases
 from tests.world import World, git
 from tests.years.year import Year, copy, with_manual_moves
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.rule("G8"), with_manual_moves]
 
 
 def run_and_deploy(lived: Year, line: str, *pulling: str) -> None:

@@ -176,7 +176,7 @@ def requests_per_second(edge: Edge, name: str, method: str, count: int = 2000) -
     return count / elapsed
 
 
-@pytest.mark.system
+@pytest.mark.soak
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_throughput(edge: Edge, ports: dict[str, int], method: str) -> None:
     """Compare with the route of 0.3.0, and with one without keep-alive. `-s` shows the ratios."""
