@@ -130,7 +130,7 @@ def running_gitea(address: str = "127.0.0.1", page_size: int = 50) -> Iterator[G
     program = shutil.which("gitea", path=f"{PROJECT}/.venv/forge/bin:{os.environ['PATH']}")
     require(program, "gitea is not installed")
     with TemporaryDirectory(prefix="gitmesh-gitea-") as name:
-        folder, port, ssh_port = Path(name), free_port(address), free_port(address)
+        folder, port, ssh_port = Path(name), free_port(), free_port()
         user = getpass.getuser()
         (folder / "known_hosts").write_text(f"[{address}]:{ssh_port} {generate_key(folder / 'host_key')}\n")
         (folder / "app.ini").write_text(

@@ -10,6 +10,7 @@ import hashlib
 import json
 import os
 import pwd
+import secrets
 import shutil
 import signal
 import socket
@@ -17,7 +18,7 @@ import subprocess
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -117,21 +118,27 @@ def is_open(port: int) -> bool:
     return True
 
 
-_RECENT_PORTS: deque[int] = deque(maxlen=100)
-"""The kernel may offer a port twice before it is bound, and one SeaweedFS needs eight different ones."""
+_PORTS = range(26000, 31000)
+"""Below the kernel's ephemeral ports, one of which any connection could take before a server has started."""
+_RESERVATIONS: deque[socket.socket] = deque()
+_MAX_RESERVATIONS = 100
 
 
-def free_port(address: str = ADDRESS) -> int:
-    """Return a port that is free on all addresses, because Caddy binds all of them."""
+def free_port() -> int:
+    """Return a port that is free on all addresses, and that no other test process has just received."""
     while True:
-        with socket.socket() as probe:
-            probe.bind((address, 0))
-            port = int(probe.getsockname()[1])
-        with socket.socket() as everywhere, suppress(OSError):
-            everywhere.bind(("", port))
-            if port not in _RECENT_PORTS:
-                _RECENT_PORTS.append(port)
-                return port
+        port, reservation = _PORTS[secrets.randbelow(len(_PORTS))], socket.socket(socket.AF_UNIX)
+        try:
+            reservation.bind(f"\0gitmesh-test-port-{port}")
+            with socket.socket() as probe:
+                probe.bind(("", port))
+        except OSError:
+            reservation.close()
+            continue
+        _RESERVATIONS.append(reservation)
+        if len(_RESERVATIONS) > _MAX_RESERVATIONS:
+            _RESERVATIONS.popleft().close()
+        return port
 
 
 Kind = TypeVar("Kind", bound=Server | PostgresServer)
@@ -302,7 +309,7 @@ def rabbitmq_in(folder: Path) -> Server:
     programs = Path("/usr/lib/rabbitmq/bin")
     require(programs.is_dir(), "no RabbitMQ server is installed here (Debian: rabbitmq-server)")
     # Erlang looks up nodes at the host's address and binds its ports on all addresses.
-    names, distribution = free_port("0.0.0.0"), free_port("0.0.0.0")
+    names, distribution = free_port(), free_port()
     port, api = free_port(), free_port()
     (folder / "api").write_text(str(api))
     (folder / "rabbitmq.conf").write_text(

@@ -77,7 +77,7 @@ def confine_skopeo(home: Path, extra: str = "") -> None:
 def serving(folder: Path, *, private=False):
     """Run a registry that skopeo can query without TLS. If `private`, require `LOGIN`."""
     require(shutil.which("skopeo") and shutil.which("docker-registry"), "no skopeo or no docker-registry")
-    registry = Registry(f"127.0.0.1:{free_port('127.0.0.1')}")
+    registry = Registry(f"127.0.0.1:{free_port()}")
     config = {
         "version": 0.1,
         "storage": {"filesystem": {"rootdirectory": str(folder / "images")}},

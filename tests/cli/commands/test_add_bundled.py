@@ -87,7 +87,7 @@ def registry(tmp_path):
 
 def prepare(world, registry=None):
     """Use a local mirror, which is down by default, and commit on a branch so that `add` does not wait."""
-    mirror = registry.address if registry else f"127.0.0.1:{free_port('127.0.0.1')}"
+    mirror = registry.address if registry else f"127.0.0.1:{free_port()}"
     world.edit(
         "mesh.yaml",
         ["registries"],

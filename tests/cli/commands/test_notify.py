@@ -300,7 +300,7 @@ def test_rejected_delivery_backs_off(webhook, tmp_path, retry_after, minutes):
 @pytest.mark.parametrize("count", [1, 2000])
 def test_ntfy_shows_plain_text(tmp_path, count):
     require(shutil.which("ntfy"), "ntfy is not installed")
-    address = f"127.0.0.1:{free_port('127.0.0.1')}"
+    address = f"127.0.0.1:{free_port()}"
     url, lines = (
         f"http://{address}/alerts",
         [f"{{{{.mesh}}}} disk {number} is full" for number in range(count)],

@@ -286,7 +286,7 @@ def test_non_amqp_server_raises_an_adapter_error(answer: bytes, outcome: type[Ex
 
 def test_unreachable_broker_raises_backend_down() -> None:
     with pytest.raises(BackendDownError):
-        sign_in("127.0.0.1", free_port("127.0.0.1"), "app_a", Secret("GMCANARY"), "app")
+        sign_in("127.0.0.1", free_port(), "app_a", Secret("GMCANARY"), "app")
 
 
 @pytest.mark.parametrize(

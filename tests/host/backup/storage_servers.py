@@ -56,13 +56,13 @@ def seaweedfs_command(folder: Path, address: str, port: int) -> list[str]:
         *(str(WEED), "server", f"-dir={folder}", f"-ip={address}", f"-ip.bind={address}"),
         *("-master.telemetry=false", "-master.volumeSizeLimitMB=1024", "-volume.max=100"),
         *("-s3", "-s3.port.iceberg=0", f"-s3.port={port}", f"-s3.config={folder}/s3.json"),
-        *(f"-{each}={free_port(ADDRESS)}" for each in (*others, "s3.port.grpc")),
+        *(f"-{each}={free_port()}" for each in (*others, "s3.port.grpc")),
     ]
 
 
 @contextmanager
 def s3_storage(folder: Path, address: str = ADDRESS) -> Iterator[BackupStorage]:
-    port = free_port(address)
+    port = free_port()
     with _serve(seaweedfs_command(folder, address, port), address, port, folder / "log"):
         yield BackupStorage(f"s3:http://{address}:{port}/backups", CREDENTIAL)
 
@@ -70,7 +70,7 @@ def s3_storage(folder: Path, address: str = ADDRESS) -> Iterator[BackupStorage]:
 @contextmanager
 def rest_storage(folder: Path, *options: str, port: int | None = None) -> Iterator[BackupStorage]:
     folder.mkdir(parents=True, exist_ok=True)
-    port = port or free_port(ADDRESS)
+    port = port or free_port()
     login = (f"--addr={ADDRESS}:{port}", f"--user={USER}", f"--pass={PASSWORD}")
     command = ("rclone", "serve", "restic", "--config=", "--cache-objects=false", *login, *options, folder)
     with _serve(command, ADDRESS, port, folder.with_suffix(".log")):
@@ -84,7 +84,7 @@ def sftp_storage(folder: Path) -> Iterator[BackupStorage]:
     Path("/run/sshd").mkdir(exist_ok=True)
     for name in ("host", "client"):
         subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-C", "", "-f", folder / name], check=True)
-    port = free_port(ADDRESS)
+    port = free_port()
     (folder / "config").write_text(
         f"ListenAddress {ADDRESS}:{port}\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/client.pub\n"
         "StrictModes no\nPidFile none\nPasswordAuthentication no\nSubsystem sftp internal-sftp\n"
