@@ -341,7 +341,9 @@ def test_restore_touches_only_the_difference(site, request, monkeypatch):
         put_object(client, BUCKET, name, BytesIO(content), len(content))
 
     def read(bucket):
-        return {name: client.get_object(bucket, name).read() for name in list_objects(client, bucket)}
+        # Soon after a folder is emptied, SeaweedFS deletes whatever has its name. `uploads` covers `file`.
+        names = list_objects(client, bucket).keys() - {"file"}
+        return {name: client.get_object(bucket, name).read() for name in names}
 
     def write_before_the_stop(executor):
         if executor.node == "athens":
@@ -395,6 +397,7 @@ def test_restore_touches_only_the_difference(site, request, monkeypatch):
         assert journal(world).progress.phase is TransferPhase.DONE, journal(world).progress
         assert not kills and {name for bucket, name in uploads if bucket == BUCKET} == set(differing)
         assert max(each.size for each in needs) < _RESERVE_BYTES + 500_000
+        del saved["file"]
         assert read(BUCKET) == saved and not client.get_object_tags(BUCKET, "tagged")
         [kept] = contents(client).keys() - {BUCKET}
         assert read(kept) == {**written, "later": b"new", "tagged": saved["tagged"]}
