@@ -97,7 +97,7 @@ PLANTED = {
     "a file of the mesh with a secret in the clear, which is not to be shown": (
         "test_a_password_in_a_pin_is_re",
         "test_a_password_in_a_url_is_no",
-        "test_a_plan_names_keys_and_sho",
+        "test_a_plan_shows_free_text_wi",
         "test_a_plan_does_not_show_it",
         "test_a_typed_password_is_warne",
         "test_an_edit_warns_by_the_name",

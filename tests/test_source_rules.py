@@ -21,6 +21,7 @@ PURE = frozenset({
     "__future__", "abc", "base64", "bisect", "collections", "copy", "dataclasses", "difflib", "enum",
     "functools", "graphlib", "hashlib", "heapq", "ipaddress", "itertools", "json", "math", "msgspec",
     "operator", "re", "string", "textwrap", "types", "typing", "unicodedata", "urllib.parse", "contextlib",
+    "shlex",
 })  # fmt: skip
 IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "__import__", "breakpoint"})
 JOINED_PLACEHOLDER = re.compile(r"gitmesh (image )?set \S+ \S+[=:](VALUE|NAME|PATH|NUMBER|NODE|TAG)\b")

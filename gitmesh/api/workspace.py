@@ -35,8 +35,8 @@ from gitmesh.app.status.query import read_status
 from gitmesh.app.workspace.arguments import assignment_target, require_assignment, validate_value
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
-from gitmesh.report import plan as plan_report
 from gitmesh.report.overview import describe_cause
+from gitmesh.report.plan_markdown import as_markdown
 
 
 class Workspace:
@@ -106,7 +106,7 @@ class Workspace:
                 *(to_plan_step(step, each.assignment) for each in assignments for step in each.steps),
                 *(to_plan_step(step, None) for step in mesh_wide),
             ),
-            markdown=plan_report.as_markdown(plan, change.head.record_note()),
+            markdown=as_markdown(plan, change.head.record_note()),
         )
 
     def status(self, *, credentials: str | PathLike[str] | None = None) -> StatusReport:

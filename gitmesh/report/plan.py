@@ -1,4 +1,4 @@
-"""Renders a plan for a terminal, a pull request comment or JSON output (G2, G4)."""
+"""Renders a plan as an outline, for a terminal or as JSON (G2, G4)."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from io import StringIO
 
 from msgspec.structs import asdict
 
-from gitmesh.core.model.ids import assignment_of, module_of, node_of, renamed_id
+from gitmesh.core.model.ids import module_of, node_of, renamed_id
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
-from gitmesh.core.plan.availability import Availability
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
-from gitmesh.core.plan.public_changes import PublicChange, PublicKind
-from gitmesh.core.plan.review import ValueChange
+from gitmesh.core.plan.risks import Category, PlanRisk
 from gitmesh.core.plan.stages import Bypass, RolloutWarning
-from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
+from gitmesh.core.plan.summaries import ServiceSummary
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
+from gitmesh.report.plan_risks import describe_risk, risk_sentences
+from gitmesh.report.plan_summaries import summarise_plan, summary_item
+from gitmesh.report.plan_values import ShownDifference, ValueFilter
 from gitmesh.report.safe import safe
 from gitmesh.report.stages import stage_lines, stages_json
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize
 
-_MAX_HIGHLIGHTS = 10
 _MAX_EXAMPLES = 3
 _VERBS = frozenset(each.value for each in Verb)
 
@@ -49,34 +49,46 @@ _ROLLOUT_WARNINGS = {
         "finish or revert the rollout before you rotate a secret of these services",
     ),
 }
-_AVAILABILITY = {
-    Availability.INTERRUPTED: "interrupts the service",
-    Availability.AT_RISK: "may interrupt the service",
-    Availability.SERVING: "keeps serving",
-}
-_PUBLIC_CHANGES = {
-    PublicKind.DNS: "change the DNS records of {subject} from {old} to {new}",
-    PublicKind.PORT: "clients of {subject} must connect to {new} instead of {old}",
-    PublicKind.LOCAL_PROXY: "{subject} needs a local proxy: set one up on {new}, then move DNS from {old}",
-    PublicKind.PROXY: "the proxy in front of {subject} must reach it on {new} instead of {old}",
-}
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
-def outline(plan: MeshPlan, *, verbose: bool = True) -> tuple[OutlineItem, ...]:
-    """Return the plan as sections. Unless `verbose`, a change to many nodes is summarised by cause."""
-    public = _section("public changes", (OutlineItem(describe_public_change(each)) for each in plan.public))
+def outline(plan: MeshPlan, *, verbose: bool = True, free_text: bool = True) -> tuple[OutlineItem, ...]:
+    """Return the risks, the changed values and the steps. Unless `verbose`, repeats are summarised."""
+    values = ValueFilter(plan, free_text=free_text)
+    risks = _section("risks", map(OutlineItem, _risk_lines(plan, values, verbose=verbose)))
+    return (*risks, *_details(plan, values, verbose=verbose)) or _NO_CHANGES
+
+
+def _risk_lines(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> Iterator[str]:
+    """Yield every risk or, for many nodes, every risk to data and examples of the others."""
+    most = None if verbose or len(plan.nodes) <= MANY_NODES else _MAX_EXAMPLES
+    for category, sentence in risk_sentences(plan, values, most, complete=(Category.DATA,)):
+        yield f"{category}: {sentence}"
+
+
+def _details(plan: MeshPlan, values: ValueFilter, *, verbose: bool) -> tuple[OutlineItem, ...]:
+    summaries = summarise_plan(plan, verbose=verbose)
+    changes = _section("changes", (summary_item(plan, each, values, verbose=verbose) for each in summaries))
+    changes += _section("warnings", _unchanged_digest_items(plan))
     if verbose or len(plan.nodes) <= MANY_NODES:
         nodes = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
         rest = (OutlineItem(each.line, fold_items(each.below)) for each in _mesh_sections(plan))
-        return (*public, *nodes, *rest) or _NO_CHANGES
+        return (*changes, *nodes, *rest)
     return (
-        *(OutlineItem(each.line, _examples(each.below)) for each in public),
+        *changes,
         *_items_by_cause(plan),
         *(OutlineItem(each.line, _examples(each.below)) for each in _mesh_sections(plan)),
-        *_section("review carefully", map(OutlineItem, _highlights(plan))),
         OutlineItem(f"{heading(plan)}; `gitmesh plan --verbose` lists every step"),
     )
+
+
+def _unchanged_digest_items(plan: MeshPlan) -> Iterator[OutlineItem]:
+    for each in plan.values:
+        if each.same_digest:
+            yield OutlineItem(
+                f"{each.subject}: the digest is unchanged, so the same image still runs. "
+                f"If you edited the tag by hand: gitmesh image pin {each.module}"
+            )
 
 
 def _items_by_cause(plan: MeshPlan) -> Iterator[OutlineItem]:
@@ -90,11 +102,11 @@ def _items_by_cause(plan: MeshPlan) -> Iterator[OutlineItem]:
         by_module = groups.setdefault(join_with_and(files.get(each.assignment, ["other changes"])), {})
         by_module.setdefault(f"{module_of(each.assignment)}: {each.change}", []).append(each)
     for title, by_module in sorted(groups.items()):
-        yield OutlineItem(title, tuple(_module_item(plan, *each) for each in sorted(by_module.items())))
+        yield OutlineItem(title, tuple(_module_item(*each) for each in sorted(by_module.items())))
 
 
-def _module_item(plan: MeshPlan, title: str, plans: list[AssignmentPlan]) -> OutlineItem:
-    steps = Counter(line for each in plans for line in _assignment_lines(plan, each))
+def _module_item(title: str, plans: list[AssignmentPlan]) -> OutlineItem:
+    steps = Counter(line for each in plans for line in map(_describe_step, each.steps))
     lines = (text if n == len(plans) else f"{text} on {pluralize(n, 'node')}" for text, n in steps.items())
     nodes = join_with_and(node_of(each.assignment) for each in plans)
     return OutlineItem(
@@ -119,7 +131,6 @@ def _mesh_sections(plan: MeshPlan) -> list[OutlineItem]:
     found = _section("every node", (OutlineItem(_describe_step(each)) for each in plan.everywhere))
     found += _section("secrets", (OutlineItem(_describe_secret(each)) for each in plan.secrets))
     found += _section("data", (OutlineItem(_describe_step(each)) for each in plan.kept))
-    found += _section("values", (OutlineItem(_describe_value_change(each)) for each in plan.values))
     found += _rollout_items(plan)
     found += _section("because of", _cause_items(plan))
     moved = {old: new for old, new in plan.moved.items() if renamed_id(old, plan.renamed) != new}
@@ -167,40 +178,14 @@ def _node_items(plan: MeshPlan, node: str) -> Iterator[OutlineItem]:
     for each in plan.nodes[node]:
         yield OutlineItem(
             f"{each.assignment}: {each.change}",
-            tuple(map(OutlineItem, _assignment_lines(plan, each))),
+            tuple(OutlineItem(_describe_step(step)) for step in each.steps),
         )
-
-
-def _assignment_lines(plan: MeshPlan, planned: AssignmentPlan) -> Iterator[str]:
-    yield from map(_describe_step, planned.steps)
-    if forecast := plan.availability.get(planned.assignment):
-        yield f"{_AVAILABILITY[forecast.state]} ({', '.join(forecast.why)})"
-
-
-def describe_public_change(change: PublicChange) -> str:
-    return _PUBLIC_CHANGES[change.kind].format(**asdict(change))
 
 
 def _describe_step(step: Step) -> str:
     reasons = ("its parameters changed" if each == "asks" else each for each in step.why)
     why = f" ({', '.join(reasons)})" if step.why else ""
     return f"{step.verb.value} {step.subject}{why}"
-
-
-def _describe_value_change(value: ValueChange) -> str:
-    major = " (MAJOR version change)" if value.major else ""
-    same = (
-        f"; the digest is unchanged, so the same image still runs. "
-        f"If you edited the tag by hand: gitmesh image pin {value.module}"
-        if value.same_digest
-        else ""
-    )
-    earlier = (
-        "; an EARLIER version, which may be unable to read the newer version's data"
-        if value.downgrade
-        else ""
-    )
-    return f"{value.subject}: {value.old} to {value.new}{major}{same}{earlier}"
 
 
 def _describe_secret(secret: SecretPlan) -> str:
@@ -233,15 +218,22 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
 
 def as_text(plan: MeshPlan, record: str, *, verbose: bool = True) -> str:
     """Render the plan as indented lines, followed by any note on its `record`."""
-    lines = [line for each in outline(plan, verbose=verbose) for line in _indented_lines(each, 0)]
-    if record:
-        lines.append(f"record: {safe(record)}")
-    return "\n".join(lines) + "\n"
+    return "\n".join(_lines_with_record(outline(plan, verbose=verbose), record)) + "\n"
+
+
+def detail_lines(plan: MeshPlan, record: str, *, verbose: bool) -> list[str]:
+    """Return the lines of `as_text` that follow the risks."""
+    return _lines_with_record(_details(plan, ValueFilter(plan), verbose=verbose) or _NO_CHANGES, record)
+
+
+def _lines_with_record(items: Iterable[OutlineItem], record: str) -> list[str]:
+    lines = [line for each in items for line in _indented_lines(each, 0)]
+    return [*lines, f"record: {safe(record)}"] if record else lines
 
 
 def as_summary(plan: MeshPlan) -> str:
     """Render a short plan for an addition, without the steps that every new assignment has."""
-    lines = [describe_public_change(each) for each in plan.public]
+    lines = list(_risk_lines(plan, ValueFilter(plan), verbose=False))
     for each in (each for planned in plan.nodes.values() for each in planned):
         details = (
             _SUMMARY_TEMPLATES[step.verb].format(step.subject, why=", ".join(step.why))
@@ -254,7 +246,6 @@ def as_summary(plan: MeshPlan) -> str:
         lines += [f"{each.assignment}: {each.change}", *(f"  {line}" for line in details)]
     lines += (f"every node: {_describe_step(each)}" for each in plan.everywhere)
     lines += (f"data: {_describe_step(each)}" for each in plan.kept if each.verb is not Verb.BEGIN_EMPTY)
-    lines += _highlights(plan)
     return "\n".join(["the plan:", *(f"  {safe(each)}" for each in lines or ["nothing changes"])])
 
 
@@ -305,9 +296,20 @@ def as_tree(plan: MeshPlan, record: str, width: int, *, verbose: bool = True) ->
 
 
 _STYLES = {
-    "green": ("make-", "start ", "begin-", "open-", "ensure-", "serve ", "add-", "learn-", "take-"),
+    "green": ("+ ", "make-", "start ", "begin-", "open-", "ensure-", "serve ", "add-", "learn-", "take-"),
     "yellow": ("recreate ", "reload ", "change-", "move-", "rotate-", "upgrade-", "wait "),
-    "red": ("drop-", "purge-", "stop", "close-", "retire-", "forget-"),
+    "red": (
+        "- ",
+        "data: ",
+        "security: ",
+        "availability: ",
+        "drop-",
+        "purge-",
+        "stop",
+        "close-",
+        "retire-",
+        "forget-",
+    ),
     "cyan": ("keep-", "pull-", "leave-"),
 }
 
@@ -316,72 +318,28 @@ def _line_colour(line: str) -> str:
     return next((style for style, verbs in _STYLES.items() if line.startswith(verbs)), "")
 
 
-def as_markdown(plan: MeshPlan, record: str, *, verbose: bool = False) -> str:
-    """Render the plan in a code block that it cannot close (F6), truncated to GitHub's limit."""
-    text = as_text(plan, record, verbose=verbose)
-    kept = text
-    if len(text) > MAX_COMMENT_CHARS:
-        kept = text[: text.rindex("\n", 0, MAX_COMMENT_CHARS) + 1]
-        kept += f"and {text.count(chr(10)) - kept.count(chr(10))} more lines: run gitmesh plan\n"
-    fence = fence_for(kept)
-    lines = list(_highlights(plan))
-    lines[_MAX_HIGHLIGHTS:] = [f"and {len(lines) - _MAX_HIGHLIGHTS} more"] if lines[_MAX_HIGHLIGHTS:] else []
-    above = "".join(f"- {each}\n" for each in lines) + ("\n" if lines else "")
-    return f"**gitmesh plan:** {heading(plan)}\n\n{above}{fence}text\n{kept}{fence}\n"
-
-
-def _highlights(plan: MeshPlan) -> Iterator[str]:
-    """Yield warnings shown even if the plan is cut: data resets, purges, major upgrades and downgrades.
-
-    New assignments always start empty, so that is not highlighted.
-    """
-    new = {each.assignment for planned in plan.nodes.values() for each in planned if each.change == "new"}
-    new -= set(plan.moved.values())
-    for each in (each for planned in plan.nodes.values() for each in planned):
-        for step in (step for step in each.steps if step.verb is Verb.BEGIN_EMPTY):
-            yield f"starts EMPTY: {_truncated_code(f'{each.assignment} {step.subject} ({step.why[0]})')}"
-    for step in plan.kept:
-        if step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) not in new:
-            yield f"starts EMPTY: {_truncated_code(_describe_step(step).partition(' ')[2])}"
-        elif step.verb is Verb.RESTORE_DATA:
-            yield f"REPLACED from a backup: {_truncated_code(step.subject)}"
-        elif step.verb is Verb.COPY_DATA:
-            yield f"COPIED: {_truncated_code(step.why[0])}"
-        elif step.verb in (Verb.SHARE_KEY, Verb.WITHHOLD_KEY):
-            label = "key SHARED" if step.verb is Verb.SHARE_KEY else "key NOT shared"
-            yield f"{label}: {_truncated_code(f'{step.subject} ({step.why[0]})')}"
-        elif step.verb is Verb.PURGE_DATA:
-            yield f"PURGED permanently: {_truncated_code(step.subject)}"
-    yield from (
-        f"MAJOR version change: {_truncated_code(each.subject)}" for each in plan.values if each.major
-    )
-    yield from (
-        f"an EARLIER version: {_truncated_code(each.subject)}" for each in plan.values if each.downgrade
-    )
-
-
-def _truncated_code(text: str) -> str:
-    return code(text[:200])
-
-
 def heading(plan: MeshPlan) -> str:
     """Return a one-line count of the plan's changes."""
     changes = sum(map(len, plan.nodes.values()))
     if not changes:
-        return "nothing changes" if outline(plan) is _NO_CHANGES else "no container changes"
+        is_empty = not (plan.risks or plan.differences or plan.public or _mesh_sections(plan))
+        return "nothing changes" if is_empty else "no container changes"
     dropped = f", {pluralize(len(plan.dropped), 'assignment')} dropped" if plan.dropped else ""
     return f"{pluralize(changes, 'change')} on {pluralize(len(plan.nodes), 'node')}{dropped}"
 
 
 def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> Json:
     """Return the plan as version 1 of schemas/plan.json. A commit is None for a working tree."""
-    changed = plan.changed
+    changed, values = plan.changed, ValueFilter(plan)
     return {
         "v": 1,
         "result": "planned",
         "base": base,
         "head": head,
         "record": record,
+        "risks": [_risk_json(each, values) for each in plan.risks],
+        "services": [_service_json(each) for each in plan.services],
+        "differences": [_difference_json(values.show(each)) for each in plan.differences],
         "nodes": {
             node: [_assignment_json(plan, each) for each in planned] for node, planned in plan.nodes.items()
         },
@@ -422,6 +380,37 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "rollout-warnings": dict(sorted(plan.rollout.warnings.items())),
         "not-staged": dict(sorted(plan.rollout.exempt.items())),
     }
+
+
+def _risk_json(risk: PlanRisk, values: ValueFilter) -> dict[str, Json]:
+    return {
+        "category": risk.kind.category.value,
+        "kind": risk.kind.value,
+        "subject": risk.subject,
+        "detail": values.detail(risk),
+        "message": describe_risk(risk, values),
+    }
+
+
+def _service_json(service: ServiceSummary) -> dict[str, Json]:
+    sites = [{"url": each.url, "sign-in": each.sign_in, "allow": list(each.allow)} for each in service.sites]
+    return {
+        "assignment": service.id,
+        "change": service.change.value,
+        "was": service.was or None,
+        "sites": sites,
+    }
+
+
+def _difference_json(shown: ShownDifference) -> dict[str, Json]:
+    source = shown.source
+    place = {
+        "scope": source.scope.value,
+        "subject": source.subject,
+        "parts": list(source.parts),
+        "key": source.key,
+    }
+    return place | ({"lines": list(shown.lines)} if shown.lines else {"old": shown.old, "new": shown.new})
 
 
 def _assignment_json(plan: MeshPlan, planned: AssignmentPlan) -> dict[str, Json]:

@@ -9,7 +9,7 @@ from msgspec import Struct
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.plan.mesh_plan import MeshPlan
-from gitmesh.report import json, markdown, plan
+from gitmesh.report import json, markdown, plan, plan_markdown
 from gitmesh.report.safe import safe
 
 
@@ -65,7 +65,7 @@ def as_markdown(update: VendorResult, refusals: Sequence[Refusal], files: Mappin
         *_omitted_lines_note(update),
         "",
     ]
-    planned = "" if update.planned is None else f"\n{plan.as_markdown(update.planned, '')}"
+    planned = "" if update.planned is None else f"\n{plan_markdown.as_markdown(update.planned, '')}"
     return "\n".join(lines) + planned + markdown.render(refusals, files)
 
 

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from benchmarks.synthetic import mesh_files
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import At, Code, Refusal
 from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.risks import PlanRisk, RiskKind
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report import plan, terminal
@@ -46,8 +46,9 @@ def test_plan_summarises_many_nodes_but_lists_every_purge():
     files = dict(mesh_files(30, assignments=1, modules=1))
     edited = {path: blob.replace(b".example.org", b".example.net") for path, blob in files.items()}
     before = resolve(load(files)[0], EMPTY)
-    purges = tuple(Step(Verb.PURGE_DATA, f"old@n{number}.data") for number in range(12))
-    planned = replace(plan_mesh(before, resolve(load(edited)[0], before.record)), kept=purges)
+    purges = tuple(PlanRisk(RiskKind.PURGED, f"old@n{number}.data", f"orphan o{number}") for number in range(12))
+    planned = plan_mesh(before, resolve(load(edited)[0], before.record))
+    planned = replace(planned, risks=(*purges, *planned.risks))
     short, full = (plan.as_text(planned, "none", verbose=each) for each in (False, True))
-    assert short.count("app0@") < 10 < full.count("app0@")
+    assert short.count("app0@") < 15 < full.count("app0@")
     assert all(each.subject in short for each in purges)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.edited_tags import edited_tag_warnings
 from gitmesh.app.checks.mesh_warnings import mesh_warnings, replayed_handed_files, reverted_handed_files
+from gitmesh.app.checks.trust_changes import with_trust_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
@@ -102,7 +103,8 @@ def plan_checkout(
         from gitmesh.deploy.snapshots import read_fetched  # lazy: only rollouts need the history
 
         published = read_fetched(new.folder, new.mesh.branch)
-    return PlannedChange(old, new, plan_mesh(before, after, published), new_warnings)
+    plan = with_trust_changes(plan_mesh(before, after, published), old.files, new.files)
+    return PlannedChange(old, new, plan, new_warnings)
 
 
 def _ineffective_handed_files(old: Checkout, new: Checkout) -> dict[str, bytes]:

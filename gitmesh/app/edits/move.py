@@ -23,7 +23,7 @@ from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.edge_certificates import certificate_providers
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from gitmesh.report.plan import describe_public_change
+from gitmesh.report.plan_risks import describe_public_change
 
 
 def move_or_rename(checkout: Checkout, name: str, to: str) -> MeshEdit:

@@ -19,7 +19,7 @@ from gitmesh.forge.client import ForgeError
 from gitmesh.forge.connect import FORGES, normalise_url, open_forge
 from gitmesh.repo.git.run import RepoError
 from gitmesh.report import markdown
-from gitmesh.report.plan import as_markdown
+from gitmesh.report.plan_markdown import as_markdown
 
 _DIGEST_LENGTH = 7
 

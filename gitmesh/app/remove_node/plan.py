@@ -25,7 +25,7 @@ from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
-from gitmesh.report.plan import describe_public_change
+from gitmesh.report.plan_risks import describe_public_change
 from gitmesh.trust.documents import FRESH_REF
 
 

@@ -53,6 +53,7 @@ def plan(
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report import json as refusal_json
     from gitmesh.report import plan as plan_report
+    from gitmesh.report.plan_markdown import as_markdown
 
     if (before and base) or (after and head):
         raise UsageError(
@@ -78,7 +79,7 @@ def plan(
         case "json":
             click.echo(json.dumps(plan_report.as_json(planned, old.commit, new.commit, old.where)))
         case "markdown":
-            click.echo(plan_report.as_markdown(planned, record, verbose=verbose), nl=False)
+            click.echo(as_markdown(planned, record, verbose=verbose), nl=False)
         case _ if supports_colour(sys.stdout):
             click.echo(
                 plan_report.as_tree(planned, record, shutil.get_terminal_size().columns, verbose=verbose),

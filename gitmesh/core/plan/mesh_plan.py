@@ -30,6 +30,8 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.plan.availability import Forecast, forecast_availability
+from gitmesh.core.plan.differences import Difference, find_differences
+from gitmesh.core.plan.mesh_risks import data_risks, node_risks, provider_risks, settings_risks, version_risks
 from gitmesh.core.plan.node_plan import (
     AssignmentPlan,
     RequestedVersion,
@@ -42,9 +44,13 @@ from gitmesh.core.plan.node_plan import (
 from gitmesh.core.plan.peer_plan import with_peer_steps
 from gitmesh.core.plan.public_changes import PublicChange, public_changes
 from gitmesh.core.plan.review import ValueChange, changed_values
+from gitmesh.core.plan.risks import PlanRisk, sort_risks
 from gitmesh.core.plan.service_changes import Snapshot
+from gitmesh.core.plan.service_risks import service_risks
+from gitmesh.core.plan.service_sides import DeclaredPart, changed_services
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
 from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages, with_warnings
+from gitmesh.core.plan.summaries import ServiceSummary, summarise_service
 from gitmesh.core.plan.transfer_plan import address_steps, copy_steps, transfer_steps
 from gitmesh.core.plan.unstaged import with_unstaged
 from gitmesh.core.resolve.bindings import generation_of
@@ -75,6 +81,7 @@ class MeshPlan(Struct, frozen=True):
     - `values`: old and new values. `rollout`: the stages in which nodes receive the changes.
     - `availability`: whether the services whose containers are replaced keep serving, by ID.
     - `public`: the addresses that change for clients outside the mesh.
+    - `risks`, `services`, `differences`: what a reviewer reads first.
     """
 
     nodes: Mapping[str, tuple[AssignmentPlan, ...]]
@@ -90,6 +97,9 @@ class MeshPlan(Struct, frozen=True):
     renamed: Mapping[str, str] = field(default_factory=dict)
     availability: Mapping[str, Forecast] = field(default_factory=dict)
     public: tuple[PublicChange, ...] = ()
+    risks: tuple[PlanRisk, ...] = ()
+    services: tuple[ServiceSummary, ...] = ()
+    differences: tuple[Difference, ...] = ()
 
     @property
     def changed(self) -> frozenset[str]:
@@ -150,7 +160,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
     snapshot = _snapshot(new, new_nodes, deployed)
     dropped = tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys()))
     rollout = with_warnings(plan_stages(new.mesh, deployed, snapshot, nodes, 0), deployed, snapshot)
-    return MeshPlan(
+    plan = MeshPlan(
         nodes=nodes,
         everywhere=(
             *host_changes(_hosts(before_all), _hosts(new_nodes)),
@@ -185,6 +195,28 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         renamed=renamed,
         availability=forecast_availability(chain(*nodes.values()), previous, current, new_part),
         public=public_changes(old, new),
+    )
+    return _with_review(plan, DeclaredPart(old, old_part, previous), DeclaredPart(new, new_part, current))
+
+
+def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> MeshPlan:
+    """Return the plan with its risks, its summary of each service, and all old and new values."""
+    old, new = before.resolution, after.resolution
+    services = changed_services(before, after, plan.affected, plan.moved)
+    added = {each.id for each in services if each.old is None}
+    risks = chain(
+        data_risks(chain(*plan.nodes.values()), plan.kept, added),
+        version_risks(plan.values),
+        *map(service_risks, services),
+        provider_risks(new, plan.availability),
+        settings_risks(old, new, plan.renamed),
+        node_risks(old.mesh, new.mesh, plan.renamed),
+    )
+    return replace(
+        plan,
+        risks=sort_risks(risks),
+        services=tuple(map(summarise_service, services)),
+        differences=find_differences(old, new, services, plan.renamed),
     )
 
 

@@ -11,13 +11,10 @@ from gitmesh.core.model.container_settings import Setting, settings_of
 from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.image_overrides import module_with_images
 from gitmesh.core.model.image_versions import is_downgrade, major_of, repository
-from gitmesh.core.model.mesh import Container, Mesh, Module, Schema
-from gitmesh.core.model.route import has_options
+from gitmesh.core.model.mesh import Container, Mesh, Module
+from gitmesh.core.plan.requirement_values import is_plain_setting, is_plain_value
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.resolver import Resolution
-
-_SAFE_VALUE = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
-"""Booleans and small numbers, which cannot be secrets."""
 
 
 class ValueChange(Struct, frozen=True, kw_only=True):
@@ -91,7 +88,7 @@ def _describe_setting(setting: Setting | None, age: str) -> str:
     if setting.secret:
         return f"(secret {setting.secret})"
     text = as_text(setting.value)
-    return text if setting.key.section == "limits" or _SAFE_VALUE.fullmatch(text) else f"({age} text)"
+    return text if setting.key.section == "limits" or is_plain_value(text) else f"({age} text)"
 
 
 def _pair_containers(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:
@@ -119,7 +116,7 @@ def _safe_variables(subject: str, container: Container) -> Iterator[tuple[str, s
     """Yield (label, value) for the environment variables that are booleans or small numbers."""
     for variable, value in container.env.items():
         match value:
-            case (str(text),) if _SAFE_VALUE.fullmatch(text):
+            case (str(text),) if is_plain_value(text):
                 yield f"{variable} of {subject}", text
 
 
@@ -130,20 +127,8 @@ def _safe_operator_values(resolution: Resolution, id_: str) -> Iterator[tuple[st
         name, _, ask = key.partition(".")
         if (binding := resolution.bindings.get((id_, name))) is None:
             continue
-        # A route's lists hold only names, paths and addresses, and they decide who has access.
-        if _may_be_shown(key, schema) or (has_options(binding.contract) and schema.get("type") == "array"):
+        if is_plain_setting(key, schema, binding):
             yield key, as_text(resolution.reader.field(id_, name, ask or "value")) or "(not set)"
-
-
-def _may_be_shown(key: str, schema: Schema) -> bool:
-    """Return whether a value is safe in a published plan. Free text and URLs may hold secrets (C10)."""
-    if schema.get("type") != "boolean" and key.endswith(("pass", "password", "passwd")):
-        return False
-    return (
-        "enum" in schema
-        or schema.get("type") in ("integer", "boolean")
-        or schema.get("format", "uri") != "uri"
-    )
 
 
 def _image_changes(module: str, subject: str, before: Container, after: Container) -> Iterator[ValueChange]:

@@ -29,7 +29,8 @@ from gitmesh.core.plan.shared_files import AffectedAssignment, SharedChange, sha
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_json, as_markdown, as_text, as_tree
+from gitmesh.report.plan import as_json, as_text, as_tree
+from gitmesh.report.plan_markdown import as_markdown
 from tests.cli.small_mesh import FILES, commit, git, write_mesh
 from tests.core.plan.test_mesh_plan import GONE, INITIAL, PLACE, planned, resolved
 from tests.real import PROJECT
@@ -52,6 +53,14 @@ def plan_json(folder: Path, *options: str) -> dict[str, object]:
     jsonschema.Draft202012Validator(schema).validate(value)
     assert isinstance(value, dict)
     return value
+
+
+def changed_values(folder: Path) -> dict[str, tuple[str, str]]:
+    return {each["key"]: (each.get("old"), each.get("new")) for each in plan_json(folder)["differences"]}
+
+
+def risk_kinds(folder: Path) -> list[str]:
+    return [each["kind"] for each in plan_json(folder)["risks"]]
 
 
 def affected_by_file(folder: Path) -> dict[str, list[str]]:
@@ -389,25 +398,30 @@ def test_ports_allocated_in_base_are_not_reused(mesh: Path) -> None:
 def test_shows_old_and_new_values_and_images(mesh: Path) -> None:
     values = "values: {web.name: code.example.org, workers: 4}\n"
     write_mesh(mesh, {GITEA: FILES[GITEA].replace("1.24.6", "2.0.1")}, assignments__athens__gitea=values)
-    assert (
-        "values\n"
-        "  gitea@athens.web.name: git.example.org to code.example.org\n"
-        "  gitea@athens.workers: 2 to 4\n"
-        "  image of gitea.gitea: docker.io/gitea/gitea:1.24.6 to docker.io/gitea/gitea:2.0.1 "
-        "(MAJOR version change)\n"
-    ) in plan(mesh).output
+    images = [f"docker.io/gitea/gitea:{tag}" for tag in ("1.24.6", "2.0.1")]
+    released = [
+        (each["subject"], each["old"], each["new"], each["major"]) for each in plan_json(mesh)["values"]
+    ]
+    assert released == [
+        ("gitea@athens.web.name", "git.example.org", "code.example.org", False),
+        ("gitea@athens.workers", "2", "4", False),
+        ("image of gitea.gitea", *images, True),
+    ]
+    assert changed_values(mesh)["workers"] == changed_values(mesh)["env WORKERS"] == ("2", "4")
+    assert risk_kinds(mesh) == ["major-version", "url-gone"]
+    assert " → ".join(images) in plan(mesh).output
 
 
 @pytest.mark.parametrize(("tag", "is_earlier"), [("1.9.0", True), ("1.24", False), ("1.100.0", False)])
 def test_downgrade_is_flagged(mesh, tag, is_earlier):
     write_mesh(mesh, {GITEA: FILES[GITEA].replace("1.24.6", tag)})
-    assert ("an EARLIER version" in plan(mesh).output) == is_earlier
+    assert ("downgrade" in risk_kinds(mesh)) == is_earlier
 
 
 def test_shows_value_read_only_by_provider(mesh):
     commit(write_mesh(mesh, {GITEA: FILES[GITEA].replace("      URL: '${web:url}'\n", "")}))
     write_mesh(mesh, assignments__athens__gitea="values: {web.name: code.example.org}\n")
-    assert "gitea@athens.web.name: git.example.org to code.example.org\n" in plan(mesh).output
+    assert changed_values(mesh)["web.name"] == ("git.example.org", "code.example.org")
 
 
 @pytest.mark.rule("G16")
@@ -435,10 +449,11 @@ def test_lists_assignments_held_by_rollout(two: Path) -> None:
 @pytest.mark.rule("G2")
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize("form", ["text", "json", "markdown"])
-def test_a_plan_names_keys_and_shows_no_free_text(mesh: Path, form: str) -> None:
-    write_mesh(mesh, assignments__athens__gitea="values: {web.name: git.example.org, title: GMCANARYtitle}\n")
+def test_a_plan_shows_free_text_without_its_password(mesh: Path, form: str) -> None:
+    values = "values: {web.name: git.example.org, title: 'ftp://ada:GMCANARY@files.example.org'}\n"
+    write_mesh(mesh, assignments__athens__gitea=values)
     done = plan(mesh, "HEAD", "--format", form)
-    assert done.exit_code == 0 and "env TITLE" in done.output
+    assert done.exit_code == 0 and "env TITLE" in done.output and "files.example.org" in done.output
     assert "GMCANARY" not in done.output
 
 
@@ -447,7 +462,7 @@ def test_markdown_is_bounded_and_safely_fenced() -> None:
     steps = tuple(Step(Verb.RECREATE, f"c{number}", ("file /a```b",)) for number in range(4000))
     plan_ = MeshPlan({"athens": (AssignmentPlan("a@athens", "changed", steps),)})
     shown = as_markdown(plan_, "empty")
-    assert shown.startswith("**gitmesh plan:** 1 change on 1 node\n\n````text\n")
+    assert shown.startswith("**gitmesh plan:** 1 change on 1 node\n") and "\n````text\n" in shown
     assert len(shown) < 65_536 and " more lines: run gitmesh plan\n````\n" in shown
 
 
@@ -474,15 +489,16 @@ def test_progress_is_shown_only_on_terminal(
 
 
 @pytest.mark.rule("G2")
-def test_markdown_leads_with_warnings_and_shows_booleans(mesh: Path) -> None:
-    old = FILES[GITEA].replace("URL:", "OPEN: 'no'\n      WORD: hidden-no\n      URL:")
+def test_markdown_leads_with_risks_and_collapses_the_steps(mesh: Path) -> None:
+    old = FILES[GITEA].replace("URL:", "OPEN: 'no'\n      URL:")
     commit(write_mesh(mesh, {GITEA: old}))
-    new = old.replace("'no'", "'yes'").replace("-no", "-yes").replace("1.24.6", "2.0.1")
+    new = old.replace("'no'", "'yes'").replace("1.24.6", "2.0.1")
     new = new.replace("requires:", "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}")
     write_mesh(mesh, {GITEA: new + "    mounts: {/data: data}\n"})
-    above, _, below = plan(mesh, "HEAD", "--format", "markdown").output.partition("```")
-    assert "starts EMPTY" in above and "gitea@athens.data" in above and "MAJOR" in above
-    assert "OPEN of gitea.gitea: no to yes" in below and "hidden" not in below
+    above, _, below = plan(mesh, "HEAD", "--format", "markdown").output.partition("<details>")
+    order = ["gitea@athens.data", "gitea:2.0.1", "https://git.example.org", "`no` → `yes`"]
+    assert sorted(order, key=above.index) == order
+    assert "recreate gitea" in below and "recreate" not in above
 
 
 def test_routes_and_moved_databases_are_not_orphaned(tmp_path: Path) -> None:
@@ -496,7 +512,7 @@ def test_routes_and_moved_databases_are_not_orphaned(tmp_path: Path) -> None:
 
 def test_markdown_leads_with_purges() -> None:
     purge, _ = planned(resolved(GONE, resolved(INITIAL).record), {**GONE, "purges.yaml": "[o2]"})
-    assert f"PURGED permanently: `{PLACE}`" in as_markdown(purge, "").partition("purge-data")[0]
+    assert f"**Data:** `{PLACE}`" in as_markdown(purge, "").partition("<details>")[0]
 
 
 def test_warns_of_new_tag_with_old_digest(mesh: Path) -> None:
@@ -512,5 +528,5 @@ def test_major_upgrade_is_flagged_across_rename_or_move(mesh, node):
     write_mesh(mesh, {GITEA: renamed})
     if node != "athens":
         assert CliRunner().invoke(cli, ["move", "gitea@athens", node, "--repo", str(mesh)]).exit_code == 0
-    (line,) = (each for each in plan(mesh).output.splitlines() if "image of gitea.forge" in each)
-    assert "1.24.6" in line and "MAJOR" in line
+    (risk,) = (each for each in plan_json(mesh)["risks"] if each["kind"] == "major-version")
+    assert "1.24.6" in risk["detail"]

@@ -10,7 +10,8 @@ from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan, plan_mesh
 from gitmesh.core.plan.node_plan import RequestedVersion, renewal_step
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_markdown, as_text
+from gitmesh.report.plan import as_text
+from gitmesh.report.plan_markdown import as_markdown
 from tests.cli.small_mesh import FILES
 
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
@@ -156,7 +157,9 @@ def test_lost_mount_is_reported_first(mounts):
 
     found, _ = planned(resolved(mounted("{/data: files}")), mounted(mounts))
     above = as_markdown(found, "").partition("```")[0]
-    assert ("starts EMPTY" in above and "is no longer mounted at /data" in above) == ("more" not in mounts)
+    assert ("will start empty" in above and "is no longer mounted at /data" in above) == (
+        "more" not in mounts
+    )
 
 
 def test_a_directory_under_another_name_at_its_old_place_does_not_begin_empty():

@@ -13,7 +13,8 @@ from gitmesh.core.model.relay import RELAY_PORT, RELAYED_BY, RelaySpec
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.public_changes import PublicChange, PublicKind
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.report.plan import describe_public_change, outline
+from gitmesh.report.plan import outline
+from gitmesh.report.plan_risks import describe_public_change
 from tests.core.data.histories import BASE, NODES
 from tests.core.resolve.test_routes import APP, assignment, base, resolved
 
@@ -51,7 +52,7 @@ def test_edge_is_transferred_and_its_old_node_forwards() -> None:
         PublicChange(PublicKind.DNS, name, "delphi.example.org", "athens.example.org")
         for name in ("app.example.org", "www.example.org")
     )
-    assert outline(plan)[0].below[0].line == describe_public_change(plan.public[0])
+    assert any(describe_public_change(plan.public[0]) in each.line for each in outline(plan)[0].below)
 
 
 def test_retirement_ends_the_trust_without_restarting_the_edge() -> None:

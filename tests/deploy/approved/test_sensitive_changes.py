@@ -32,11 +32,11 @@ def test_sensitive_changes_are_listed_first(world: World) -> None:
     found = {
         (each.title, each.subject): (each.was, each.will_be) for each in sensitive_changes(before, after)
     }
-    was, will_be = found["images", "gitea@athens gitea"]
+    was, will_be = found["images", "gitea@athens gitea image"]
     assert will_be == IMAGE and was is not None and was != IMAGE
     deploys = "gitmesh-controller@sparta deploy on the machine itself"
-    assert found["commands", deploys] == (None, "gitmesh deploy")
-    assert found["users", deploys] == (None, "root")
+    assert found["commands", f"{deploys} command"] == (None, "gitmesh deploy")
+    assert found["users", f"{deploys} user"] == (None, "root")
     assert found["recipients", "gitea@delphi.database"][1] == "delphi (present), sparta (apply)"
     assert f"revealed to {age}" in str(found["recipients", "gitea@athens.internal"][1])
     assert any(title == "mounts" and subject.startswith("gitea@delphi ") for title, subject in found)

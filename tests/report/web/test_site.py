@@ -52,7 +52,7 @@ def get(server: OverviewServer, path: str = "/", host: str = "localhost:1234") -
         ("services/umami@sparta.html", "diagram", ["gitea@athens", "postgres@sparta"]),
         ("services/umami@sparta.html", "problems", ["node-silent"]),
         ("nodes/sparta.html", "affected", ["gitea@athens"]),
-        ("deploys/2.html", "plan", ["recreate gitea", "env.GREETING"]),
+        ("deploys/2.html", "plan", ["recreate gitea", "env GREETING"]),
         ("deploys/2.html", "progress", ["degraded<", "failed<"]),
         ("index.html", "nodes", ["degraded<", "failed<", "% of "]),
     ],

@@ -1,0 +1,216 @@
+"""Compare two meshes value by value, so that a key appears in a plan without any special code (G2).
+
+Each model is compared whole. A field is left out only if another part of the plan shows its effect, and each
+such field is named here. `tests/core/plan/test_every_key.py` checks the result against the schemas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from enum import StrEnum
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node
+from gitmesh.core.model.reference import Ref
+from gitmesh.core.model.refusal import NOWHERE, At
+from gitmesh.core.plan.compare import differing_keys
+from gitmesh.core.plan.facts import IMAGE_DEFAULT, Fact, assignment_facts, leaf_facts
+from gitmesh.core.plan.requirement_values import format_age, is_plain_value, requirement_facts
+from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
+from gitmesh.core.resolve.resolver import Resolution
+
+_MESH_TABLES = ("nodes", "assignments", "modules", "contracts", "values", "overrides")
+"""Compared entry by entry. Values and overrides appear in the services that they affect."""
+_MESH_HIDDEN = ("handed", "dropped-in", "broken")
+"""The digests of supplied secrets, whose steps show a change (C10), and the loader's own notes."""
+_DECLARED_BY_ASSIGNMENT = ("module", "node", "values", "images")
+_DECLARED_BY_CONTAINER = (
+    "image", "entrypoint", "command", "env", "env-file", "files", "mounts", "publish", "health", "hostname",
+    "user", "reads-as", "plain", "when", "written",
+)  # fmt: skip
+"""These keys of a module or assignment appear with their values in the services' declarations."""
+_KEYS_IN_FILES = {
+    "name": "mesh", "branch": "deploy.branch", "allow-drop": "allow.drop", "first": "ports.from",
+    "last": "ports.to", "reserved": "ports.reserved", "endpoint": "wireguard.endpoint",
+    "instance-of": "module",
+}  # fmt: skip
+"""The keys of the files, for those fields of a mesh, node or assignment that have another name."""
+_FREE_TEXT = ("origin", "mailbox", "notify", "forge.url", "backup.url", "pause.reason")
+"""The schemas restrict all other settings of a mesh, node or assignment to names, addresses and paths."""
+
+
+class Scope(StrEnum):
+    SERVICE = "service"
+    MESH = "mesh"
+    TRUST = "trust"
+    NODE = "node"
+    MODULE = "module"
+    CONTRACT = "contract"
+
+
+class Difference(Struct, frozen=True):
+    """A `key` whose value differs in the `parts` of a `subject`. None means that it has no value.
+
+    The values are not masked yet. `is_text` marks free text, which may contain a credential.
+    """
+
+    scope: Scope
+    subject: str
+    key: str
+    old: str | None
+    new: str | None
+    parts: tuple[str, ...] = ()
+    is_text: bool = True
+
+
+def find_differences(
+    old: Resolution, new: Resolution, services: Iterable[ServiceSides], renamed: Mapping[str, str]
+) -> tuple[Difference, ...]:
+    """Return the differences of the services, the mesh's settings, the nodes and the definitions."""
+    found: list[Difference] = []
+    for each in services:
+        found += _service_differences(each)
+    found += _compare(Scope.MESH, new.mesh.name, _mesh_facts(old), _mesh_facts(new))
+    found += _node_differences(old.mesh, new.mesh, renamed)
+    found += _definition_differences(old.mesh, new.mesh)
+    return tuple(found)
+
+
+def _compare(scope: Scope, subject: str, old: Iterable[Fact], new: Iterable[Fact]) -> Iterator[Difference]:
+    """Yield the differing facts. Parts that change alike, such as a container and its jobs, are merged."""
+    before, after = ({(each.part, each.key): each for each in facts} for facts in (old, new))
+    parts: dict[Difference, list[str]] = {}
+    for part, key in {**after, **before}:
+        sides = before.get((part, key)), after.get((part, key))
+        was, now = (None if each is None or each.value == IMAGE_DEFAULT else each.value for each in sides)
+        if was != now:
+            is_text = any(each.is_text and not is_plain_value(each.value) for each in sides if each)
+            parts.setdefault(Difference(scope, subject, key, was, now, is_text=is_text), []).append(part)
+    for difference, names in parts.items():
+        yield replace(difference, parts=tuple(filter(None, names)))
+
+
+def _service_differences(sides: ServiceSides) -> Iterator[Difference]:
+    """Yield all values of a new service, the changed ones of an existing service, and none if removed."""
+    old, new = sides.old, sides.new
+    if new is None:
+        return
+    before: list[Fact] = []
+    after = [*requirement_facts(new), *_settings_facts(new.assignment, _DECLARED_BY_ASSIGNMENT)]
+    if old is not None:
+        before += [*requirement_facts(old), *_settings_facts(old.assignment, _DECLARED_BY_ASSIGNMENT)]
+    if old is None or old.spec != new.spec:
+        before += _declared_facts(old.spec) if old else ()
+        after += _declared_facts(new.spec)
+    lasting = old.secrets.keys() & new.secrets.keys() if old else ()
+    before += _secret_facts(old, lasting) if old else ()
+    after += _secret_facts(new, lasting)
+    if old is not None and old.assignment.id != sides.id:  # its secrets move with it
+        before = [replace(each, value=each.value.replace(old.assignment.id, sides.id)) for each in before]
+    if old is None:  # the defaults of a new assignment are not worth reading
+        defaults = {*_settings_facts(Assignment("", "", NOWHERE), ())}
+        after = [each for each in after if each not in defaults]
+    yield from _compare(Scope.SERVICE, sides.id, before, after)
+
+
+def _declared_facts(spec: AssignmentSpec) -> Iterator[Fact]:
+    """Yield a declaration's facts, without the paths, consumers, names and moves that are shown elsewhere."""
+    provides = {
+        contract: replace(each, consumers=(), accounts=None, left={}, purged={})
+        for contract, each in spec.provides.items()
+    }
+    own = replace(
+        spec, provides=provides, connects=(), guards=(), hosts={}, health_hosts={}, bring={}, stamps={},
+        ran_as=(),
+    )  # fmt: skip
+    set_by_assignment = {("", key) for key in ("as", "stopped", "outbound", "disposable")}
+    return (each for each in assignment_facts(own) if (each.part, each.key) not in set_by_assignment)
+
+
+def _secret_facts(side: ServiceSide, lasting: Collection[str]) -> Iterator[Fact]:
+    """Yield how each secret is made and rotated. For an added or removed one, only what an operator chose."""
+    for name, secret in side.secrets.items():
+        values = _to_json(secret, ("id", "assignment", "applier", "of"))
+        values["max-age"] = secret.max_age and format_age(secret.max_age)
+        for each in leaf_facts(_without_empty(values), name):
+            if name in lasting or each.key in ("handed", "max-age"):
+                yield replace(each, key=f"secret's {each.key}", is_text=each.key.startswith("schema"))
+
+
+def _mesh_facts(resolution: Resolution) -> list[Fact]:
+    facts = _settings_facts(resolution.mesh, (*_MESH_TABLES, *_MESH_HIDDEN))
+    for seat, holder in resolution.holders.items():
+        facts.append(Fact("settings", "", f"holder of {seat}", holder, is_text=False))
+    return facts
+
+
+def _node_differences(old: Mesh, new: Mesh, renamed: Mapping[str, str]) -> Iterator[Difference]:
+    """Yield the changed settings of each node. A removed node's are not listed."""
+    before = {renamed.get(name, name): each for name, each in old.nodes.items()}
+    for name in differing_keys(before, new.nodes):
+        if node := new.nodes.get(name):
+            was = before.get(name) or Node(name, node.at, address="")
+            yield from _compare(Scope.NODE, name, *(_settings_facts(each, ("name",)) for each in (was, node)))
+
+
+def _definition_differences(old: Mesh, new: Mesh) -> Iterator[Difference]:
+    """Yield the edits of existing modules and contracts. New ones act only through their services."""
+    before, after = old.defined_modules(), new.defined_modules()
+    for name in differing_keys(before, after):
+        if name in before and name in after:
+            containers = before[name].containers.keys() & after[name].containers.keys()
+            yield from _compare(
+                Scope.MODULE, name, *(_module_facts(each[name], containers) for each in (before, after))
+            )
+    for name in differing_keys(old.contracts, new.contracts):
+        if name in old.contracts and name in new.contracts:
+            sides = (_definition_facts(_to_json(each.contracts[name])) for each in (old, new))
+            yield from _compare(Scope.CONTRACT, name, *sides)
+
+
+def _module_facts(module: Module, containers: Collection[str]) -> Iterator[Fact]:
+    values = _to_json(module, ("containers", "jobs", "texts", "sources"))
+    values["containers"] = {
+        name: _to_json(module.containers[name], _DECLARED_BY_CONTAINER) for name in sorted(containers)
+    }
+    return _definition_facts(values)
+
+
+def _definition_facts(values: Mapping[str, Json]) -> Iterator[Fact]:
+    """Yield the facts of a module or contract, without the defaults that every new entry would repeat."""
+    for each in leaf_facts(_without_empty(values), ""):
+        if each.value not in ("", "false") and not each.key.endswith((".name", ".has-default")):
+            yield each
+
+
+def _settings_facts(model: Struct, without: Collection[str]) -> list[Fact]:
+    values = {_KEYS_IN_FILES.get(key, key): each for key, each in _to_json(model, without).items()}
+    facts = leaf_facts(_without_empty(values), "")
+    return [replace(each, is_text=each.key.startswith(_FREE_TEXT) or "://" in each.value) for each in facts]
+
+
+def _to_json(value: object, without: Collection[str] = ()) -> Json:
+    """Convert a model to JSON with its defaults, but without source locations and the fields `without`."""
+    match value:
+        case Ref():
+            return str(value)
+        case Struct():
+            fields = {name.rstrip("_").replace("_", "-"): each for name, each in asdict(value).items()}
+            kept = {key: each for key, each in fields.items() if key not in without}
+            return {key: _to_json(each) for key, each in kept.items() if not isinstance(each, At)}
+        case Mapping():
+            return {str(key): _to_json(each) for key, each in value.items()}
+        case frozenset():
+            return sorted(value)
+        case list() | tuple():
+            return [_to_json(each) for each in value]
+    return str(value) if isinstance(value, str) else value
+
+
+def _without_empty(values: Mapping[str, Json]) -> dict[str, Json]:
+    """Drop the keys that are null, "" or {}. An empty list stays, because it can mean "allow nothing"."""
+    inner = {key: _without_empty(each) if isinstance(each, dict) else each for key, each in values.items()}
+    return {key: each for key, each in inner.items() if each not in (None, "", {})}

@@ -1,0 +1,150 @@
+"""Find the risks in a commit's data steps, its mesh-wide settings and its nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from msgspec.structs import astuple
+
+from gitmesh.core.model.ids import assignment_of, renamed_id
+from gitmesh.core.model.isolation import Isolation
+from gitmesh.core.model.mesh import Mesh, Node, RotationMode
+from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.wording import first_and_more
+from gitmesh.core.plan.availability import Availability, Forecast
+from gitmesh.core.plan.compare import differing_keys
+from gitmesh.core.plan.node_plan import AssignmentPlan
+from gitmesh.core.plan.review import ValueChange
+from gitmesh.core.plan.risks import PlanRisk, RiskKind
+from gitmesh.core.resolve.resolver import Resolution
+
+_DATA_STEPS = {
+    Verb.PURGE_DATA: RiskKind.PURGED,
+    Verb.DROP_VOLUME: RiskKind.VOLUME_DELETED,
+    Verb.RESTORE_DATA: RiskKind.RESTORED,
+    Verb.BEGIN_EMPTY: RiskKind.STARTS_EMPTY,
+    Verb.COPY_DATA: RiskKind.COPIED,
+    Verb.SHARE_KEY: RiskKind.KEY_SHARED,
+    Verb.WITHHOLD_KEY: RiskKind.KEY_WITHHELD,
+    Verb.UPGRADE_DATA: RiskKind.DATA_UPGRADED,
+    Verb.MOVE_DATA: RiskKind.DATA_MOVED,
+    Verb.MOVE_DIRECTORY: RiskKind.DATA_MOVED,
+    Verb.TAKE_UP_DATA: RiskKind.DATA_REUSED,
+    Verb.CANCEL_TRANSFER: RiskKind.TRANSFER_CANCELLED,
+}
+
+
+def data_risks(
+    plans: Iterable[AssignmentPlan], kept: Iterable[Step], added: Collection[str]
+) -> Iterator[PlanRisk]:
+    """Yield a risk for each step that affects data. That an `added` service starts empty is none."""
+    stated = set()
+    for step in kept:
+        is_expected = step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) in added
+        if step.verb in _DATA_STEPS and not is_expected:
+            stated.add((_DATA_STEPS[step.verb], step.subject))
+            yield PlanRisk(_DATA_STEPS[step.verb], step.subject, ", ".join(step.why))
+    for plan in plans:
+        for step in plan.steps:
+            kind, subject = _DATA_STEPS.get(step.verb), f"{plan.assignment}.{step.subject}"
+            if kind and (kind, subject) not in stated:
+                yield PlanRisk(kind, subject, ", ".join(step.why))
+
+
+def version_risks(values: Iterable[ValueChange]) -> Iterator[PlanRisk]:
+    for each in values:
+        if each.downgrade or each.major:
+            kind = RiskKind.DOWNGRADE if each.downgrade else RiskKind.MAJOR_VERSION
+            yield PlanRisk(kind, each.module, f"{each.old} → {each.new}")
+
+
+def provider_risks(new: Resolution, availability: Mapping[str, Forecast]) -> Iterator[PlanRisk]:
+    """Yield each interrupted provider whose consumers notice it."""
+    interrupted = {id_ for id_, each in availability.items() if each.state is Availability.INTERRUPTED}
+    consumers: dict[str, set[str]] = {}
+    for (id_, _), binding in new.bindings.items() if interrupted else ():
+        if binding.by in interrupted and binding.by != id_:
+            consumers.setdefault(binding.by, set()).add(id_)
+    for provider, ids in consumers.items():
+        yield PlanRisk(RiskKind.PROVIDER_INTERRUPTED, provider, first_and_more(sorted(ids), 3))
+
+
+def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str]) -> Iterator[PlanRisk]:
+    yield from _backup_risks(old.mesh, new.mesh)
+    yield from _source_risks(old.mesh, new.mesh)
+    yield from _secret_risks(old, new)
+    if old.mesh.isolation != new.mesh.isolation:
+        is_enforced = new.mesh.isolation is Isolation.ENFORCE
+        yield PlanRisk(RiskKind.ISOLATION_ON if is_enforced else RiskKind.ISOLATION_OFF, new.mesh.name)
+    for seat, holder in old.holders.items():
+        if renamed_id(holder, renamed) != new.holders.get(seat):
+            yield PlanRisk(RiskKind.SEAT_MOVED, seat, f"{holder} → {new.holders.get(seat, 'nobody')}")
+
+
+def _backup_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
+    before, after = old.backup, new.backup
+    if before is None:
+        return
+    if after is None:
+        yield PlanRisk(RiskKind.BACKUPS_OFF, new.name)
+        return
+    if before.url != after.url:
+        yield PlanRisk(RiskKind.BACKUPS_MOVED, new.name, after.url, is_text=True)
+    for excluded in {*after.exclude} - {*before.exclude}:
+        yield PlanRisk(RiskKind.BACKUPS_OFF, excluded)
+    if any(now < was for was, now in zip(astuple(before.keep), astuple(after.keep), strict=True)):
+        yield PlanRisk(RiskKind.BACKUPS_REDUCED, new.name)
+
+
+def _source_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
+    """Yield the changes to where nodes get their deployments and images, and to who may push."""
+    if old.origin and old.origin != new.origin:
+        yield PlanRisk(RiskKind.SOURCE_CHANGED, "origin", new.origin, is_text=True)
+    for host, registry in new.registries.items():
+        if registry.mirror and (host not in old.registries or old.registries[host].mirror != registry.mirror):
+            yield PlanRisk(RiskKind.SOURCE_CHANGED, host, registry.mirror)
+    if (ci := new.previews.ci) and (old.previews.ci is None or old.previews.ci.account != ci.account):
+        yield PlanRisk(RiskKind.UNREVIEWED_PUSHES, ci.account)
+
+
+def _secret_risks(old: Resolution, new: Resolution) -> Iterator[PlanRisk]:
+    before, after = old.mesh, new.mesh
+    for id_ in differing_keys(before.reveals, after.reveals):
+        if id_ in after.reveals:
+            yield PlanRisk(RiskKind.REVEALED, id_, after.reveals[id_])
+    for name in {*after.shared_secrets} - {*before.shared_secrets}:
+        yield PlanRisk(RiskKind.ENVIRONMENT_CROSSED, name, "every environment")
+    for id_ in {*after.abandon} - {*before.abandon}:
+        yield PlanRisk(RiskKind.ROTATION_ABANDONED, id_)
+    for id_ in differing_keys(before.cut_off, after.cut_off):
+        if id_ in after.cut_off:
+            yield PlanRisk(RiskKind.ROTATION_FORCED, id_)
+    for name in differing_keys(before.handed, after.handed):
+        is_replaced = name in before.handed and name in after.handed
+        for secret in new.secrets.values() if is_replaced else ():
+            if secret.handed == name and RotationMode(secret.takes).once:
+                yield PlanRisk(RiskKind.KEY_REPLACED, secret.id)
+
+
+def node_risks(old: Mesh, new: Mesh, renamed: Mapping[str, str]) -> Iterator[PlanRisk]:
+    before = {renamed.get(name, name): each for name, each in old.nodes.items()}
+    for name in differing_keys(before, new.nodes):
+        yield from _risks_of_node(name, before.get(name), new.nodes.get(name))
+
+
+def _risks_of_node(name: str, old: Node | None, new: Node | None) -> Iterator[PlanRisk]:
+    was_member = old is not None and old.is_member
+    if new is None or new.state == "revoked":
+        if old is not None and old.state != "revoked":
+            yield PlanRisk(RiskKind.NODE_REVOKED, name)
+        return
+    if (new.is_member and not was_member) or (new.enrol and new.enrol != (old and old.enrol)):
+        yield PlanRisk(RiskKind.NODE_JOINS, name)
+    if old is None:
+        return
+    if old.keys and new.keys and (old.keys.sign, old.keys.seal) != (new.keys.sign, new.keys.seal):
+        yield PlanRisk(RiskKind.NODE_KEYS, name)
+    if new.pause and new.pause != old.pause:
+        yield PlanRisk(RiskKind.NODE_PAUSED, name, new.pause.until)
+    if old.address != new.address:
+        yield PlanRisk(RiskKind.NODE_ADDRESS, name, new.address)

@@ -1,0 +1,98 @@
+"""The effects of a commit that a reviewer must decide on: risks to data, security and availability."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+from msgspec import Struct
+
+
+class Category(StrEnum):
+    DATA = "data"
+    SECURITY = "security"
+    AVAILABILITY = "availability"
+
+
+class RiskKind(StrEnum):
+    """The kinds of risk, with the gravest of each category first."""
+
+    PURGED = "purged"
+    VOLUME_DELETED = "volume-deleted"
+    RESTORED = "restored"
+    STARTS_EMPTY = "starts-empty"
+    COPIED = "copied"
+    KEY_WITHHELD = "key-withheld"
+    KEY_REPLACED = "key-replaced"
+    DOWNGRADE = "downgrade"
+    MAJOR_VERSION = "major-version"
+    DATA_UPGRADED = "data-upgraded"
+    DATA_MOVED = "data-moved"
+    DATA_REUSED = "data-reused"
+    TRANSFER_CANCELLED = "transfer-cancelled"
+    BACKUPS_OFF = "backups-off"
+    BACKUPS_REDUCED = "backups-reduced"
+    BACKUPS_MOVED = "backups-moved"
+
+    TRUST_CHANGED = "trust-changed"
+    NODE_KEYS = "node-keys"
+    NODE_JOINS = "node-joins"
+    REVEALED = "revealed"
+    SECRET_READ = "secret-read"  # noqa: S105 - not a secret
+    KEY_SHARED = "key-shared"
+    SEAT_MOVED = "seat-moved"
+    SOURCE_CHANGED = "source-changed"
+    UNREVIEWED_PUSHES = "unreviewed-pushes"
+    PRIVILEGED = "privileged"
+    HOST_JOB = "host-job"
+    HOST_WRITE = "host-write"
+    HOST_READ = "host-read"
+    HOST_NAMESPACE = "host-namespace"
+    DEVICE = "device"
+    CAPABILITIES = "capabilities"
+    GRANTED = "granted"
+    IMAGE_SOURCE = "image-source"
+    PUBLIC_PORT = "public-port"
+    SIGN_IN_OFF = "sign-in-off"
+    ACCESS_WIDENED = "access-widened"
+    ENVIRONMENT_CROSSED = "environment-crossed"
+    CONNECTS = "connects"
+    ISOLATION_OFF = "isolation-off"
+
+    NODE_REVOKED = "node-revoked"
+    NODE_PAUSED = "node-paused"
+    NODE_ADDRESS = "node-address"
+    REMOVED = "removed"
+    STOPPED = "stopped"
+    URL_GONE = "url-gone"
+    PROVIDER_INTERRUPTED = "provider-interrupted"
+    ISOLATION_ON = "isolation-on"
+    ROTATION_ABANDONED = "rotation-abandoned"
+    ROTATION_FORCED = "rotation-forced"
+    MAX_AGE = "max-age"
+
+    @property
+    def rank(self) -> int:
+        return _RANKS[self]
+
+    @property
+    def category(self) -> Category:
+        if self.rank < RiskKind.TRUST_CHANGED.rank:
+            return Category.DATA
+        return Category.SECURITY if self.rank < RiskKind.NODE_REVOKED.rank else Category.AVAILABILITY
+
+
+_RANKS = {kind: rank for rank, kind in enumerate(RiskKind)}
+
+
+class PlanRisk(Struct, frozen=True):
+    """A risk to `subject`. A `detail` that `is_text` is free text, which may contain a credential."""
+
+    kind: RiskKind
+    subject: str
+    detail: str = ""
+    is_text: bool = False
+
+
+def sort_risks(risks: Iterable[PlanRisk]) -> tuple[PlanRisk, ...]:
+    return tuple(sorted(set(risks), key=lambda each: (each.kind.rank, each.subject, each.detail)))

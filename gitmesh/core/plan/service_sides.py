@@ -1,0 +1,84 @@
+"""Collect the old and new state of each service that a commit changes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.plan.compare import differing_keys
+from gitmesh.core.resolve.bindings import Binding, ResolvedSecret
+from gitmesh.core.resolve.fields import FieldReader
+from gitmesh.core.resolve.resolver import Resolution
+
+
+class ServiceSide(Struct, frozen=True):
+    """A service in one commit. `bindings` and `secrets` are keyed by its own names for them."""
+
+    assignment: Assignment
+    spec: AssignmentSpec
+    bindings: Mapping[str, Binding]
+    secrets: Mapping[str, ResolvedSecret]
+    reader: FieldReader
+
+
+class ServiceSides(Struct, frozen=True):
+    """A service before and after a commit. A moved or renamed one has its new ID."""
+
+    id: str
+    old: ServiceSide | None
+    new: ServiceSide | None
+
+
+class DeclaredPart(Struct, frozen=True):
+    """A `resolution`, the `affected` part of it, and the `specs` of that part's services."""
+
+    resolution: Resolution
+    affected: Resolution
+    specs: Mapping[str, AssignmentSpec]
+
+
+def changed_services(
+    old: DeclaredPart, new: DeclaredPart, planned: Collection[str], moved: Mapping[str, str]
+) -> list[ServiceSides]:
+    """Return the `planned` services, and those whose settings, providers or secrets change without a step."""
+    before, after = old.affected, new.affected
+    ids = {*planned, *differing_keys(before.mesh.assignments, after.mesh.assignments)}
+    ids.update(id_ for id_, _ in _changed_bindings(before, after))
+    for secret in differing_keys(before.secrets, after.secrets):
+        ids.add((after.secrets.get(secret) or before.secrets[secret]).assignment)
+
+    old_sides, new_sides = _collect_sides(old, ids), _collect_sides(new, ids)
+    old_sides = {moved.get(id_, id_): each for id_, each in old_sides.items()}
+    return [
+        ServiceSides(id_, old_sides.get(id_), new_sides.get(id_)) for id_ in sorted(old_sides | new_sides)
+    ]
+
+
+def _changed_bindings(old: Resolution, new: Resolution) -> list[tuple[str, str]]:
+    changed = [*(old.bindings.keys() ^ new.bindings.keys())]
+    for key, after in new.bindings.items():
+        before = old.bindings.get(key, after)
+        if before.by != after.by or before.fields != after.fields:
+            changed.append(key)
+    return changed
+
+
+def _collect_sides(part: DeclaredPart, ids: Collection[str]) -> dict[str, ServiceSide]:
+    affected, reader = part.affected, part.resolution.reader
+    wanted = [id_ for id_ in ids if id_ in part.specs]
+    bindings: dict[str, dict[str, Binding]] = {id_: {} for id_ in wanted}
+    secrets: dict[str, dict[str, ResolvedSecret]] = {id_: {} for id_ in wanted}
+    for (id_, name), binding in affected.bindings.items():
+        if id_ in bindings:
+            bindings[id_][name] = binding
+    for secret in affected.secrets.values():
+        if secret.assignment in secrets:
+            secrets[secret.assignment][secret.id.removeprefix(f"{secret.assignment}.")] = secret
+    assignments = affected.mesh.assignments
+    return {
+        id_: ServiceSide(assignments[id_], part.specs[id_], bindings[id_], secrets[id_], reader)
+        for id_ in wanted
+    }

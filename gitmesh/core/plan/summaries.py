@@ -1,0 +1,74 @@
+"""Summarise what happens to each service that a commit changes."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh.core.model.route import has_options
+from gitmesh.core.plan.requirement_values import chosen_asks, requirement_facts
+from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
+
+
+class ServiceChange(StrEnum):
+    NEW = "new"
+    CHANGED = "changed"
+    MOVED = "moved"
+    STOPPED = "stopped"
+    RESUMED = "resumed"
+    REMOVED = "removed"
+
+
+class PublicSite(Struct, frozen=True):
+    """A route's `url`, those of its aliases and redirects, and who may visit it."""
+
+    url: str
+    other_urls: tuple[str, ...] = ()
+    sign_in: bool = False
+    allow: tuple[str, ...] = ()
+
+
+class ServiceSummary(Struct, frozen=True):
+    """A service's `change`, its ID before a move or rename, and its `sites` afterwards or when removed.
+
+    `texts` has its free-text values by key. They are not for display: if one looks like a credential, it must
+    also be masked wherever the module has inserted it.
+    """
+
+    id: str
+    change: ServiceChange
+    was: str = ""
+    sites: tuple[PublicSite, ...] = ()
+    texts: frozenset[tuple[str, str]] = frozenset()
+
+
+def summarise_service(sides: ServiceSides) -> ServiceSummary:
+    present = [each for each in (sides.old, sides.new) if each is not None]
+    texts = {(fact.key, fact.value) for side in present for fact in requirement_facts(side) if fact.is_text}
+    change = _classify_change(sides)
+    was = present[0].assignment.id if change is ServiceChange.MOVED else ""
+    return ServiceSummary(sides.id, change, was, sites_of(present[-1]), frozenset(texts))
+
+
+def _classify_change(sides: ServiceSides) -> ServiceChange:
+    old, new = sides.old, sides.new
+    if old is None or new is None:
+        return ServiceChange.NEW if old is None else ServiceChange.REMOVED
+    if old.assignment.id != new.assignment.id:
+        return ServiceChange.MOVED
+    if old.spec.stopped != new.spec.stopped:
+        return ServiceChange.STOPPED if new.spec.stopped else ServiceChange.RESUMED
+    return ServiceChange.CHANGED
+
+
+def sites_of(side: ServiceSide) -> tuple[PublicSite, ...]:
+    sites = []
+    for binding in side.bindings.values():
+        if binding.contract.name != "route" or "name" not in binding.contract.asks:
+            continue
+        options = chosen_asks(side, binding) if has_options(binding.contract) else {}
+        names = (side.reader.ask(binding, "name"), *options.get("aliases", ()), *options.get("redirects", ()))
+        url, *others = (f"https://{name}{options.get('path', '')}" for name in names)
+        sites.append(PublicSite(url, tuple(others), bool(options.get("sign-in")), tuple(options.get("allow", ()))))
+    return tuple(sites)

@@ -1,0 +1,110 @@
+"""Render a plan as a pull request comment: the risks, a summary per service, then collapsed details (G2).
+
+Text from the repository appears only in code spans and blocks that it cannot close (F6).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from gitmesh.core.plan.differences import Difference
+from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
+from gitmesh.report.plan import detail_lines, heading
+from gitmesh.report.plan_risks import risk_sentences
+from gitmesh.report.plan_summaries import (
+    Summary,
+    describe_alike,
+    describe_difference,
+    describe_summary,
+    summarise_plan,
+)
+from gitmesh.report.plan_values import ValueFilter
+from gitmesh.report.wording import MANY_NODES, pluralize
+
+_RISK_CHARS = MAX_COMMENT_CHARS // 2
+_SUMMARY_CHARS = MAX_COMMENT_CHARS // 4
+_MAX_ALIKE_RISKS = 8
+_MAX_VALUES = 8
+_MAX_VALUE_CHARS = 160
+
+
+def as_markdown(plan: MeshPlan, record: str, *, verbose: bool = False) -> str:
+    """Return the comment. It fits into GitHub's limit, and says what it leaves out."""
+    values = ValueFilter(plan)
+    summaries = summarise_plan(plan, verbose=verbose)
+    blocks = [
+        f"**gitmesh plan:** {heading(plan)}\n",
+        _titled("Risks", _risk_lines(plan, values)),
+        _titled("Changes", _fit(_summary_entries(plan, summaries, values), _SUMMARY_CHARS, "change")),
+    ]
+    above = "\n".join(filter(None, blocks))
+    details = detail_lines(plan, record, verbose=verbose)
+    return f"{above}\n{_collapsed(details, MAX_COMMENT_CHARS - len(above))}"
+
+
+def _risk_lines(plan: MeshPlan, values: ValueFilter) -> list[str]:
+    """List fewer examples of each kind until all kinds fit."""
+    lines: list[str] = []
+    limits: list[int | None] = [None] if len(plan.nodes) <= MANY_NODES else []
+    for most in (*limits, *range(_MAX_ALIKE_RISKS, 0, -1)):
+        sentences = risk_sentences(plan, values, most, _quote)
+        lines = [f"- **{category.title()}:** {sentence}." for category, sentence in sentences]
+        if sum(map(len, lines)) <= _RISK_CHARS:
+            break
+    return _fit(lines, _RISK_CHARS, "risk")
+
+
+def _summary_entries(plan: MeshPlan, summaries: Iterable[Summary], values: ValueFilter) -> Iterator[str]:
+    for summary in summaries:
+        shown = _main_differences(summary)[:_MAX_VALUES]
+        below = [describe_difference(summary, values.show(each), _quote) for each in shown]
+        if hidden := len(summary.differences) - len(shown):
+            below.append(f"{pluralize(hidden, 'more value')} in the details")
+        if summary.alike:
+            below.append(describe_alike(summary, _quote))
+        yield "\n  - ".join([f"- {describe_summary(plan, summary, _quote)}", *below])
+
+
+def _main_differences(summary: Summary) -> list[Difference]:
+    """Return the values to show outside the details. For a new service, those are its images and settings."""
+    images = [each for each in summary.differences if each.key == "image"]
+    others = [each for each in summary.differences if each.key != "image"]
+    if summary.is_new:
+        others = [each for each in others if not each.parts and not each.key.startswith("provides.")]
+    return [*images, *others]
+
+
+def _quote(text: str) -> str:
+    return code(text if len(text) <= _MAX_VALUE_CHARS else f"{text[:_MAX_VALUE_CHARS]}…")
+
+
+def _titled(title: str, lines: list[str]) -> str:
+    return "\n".join([f"#### {title}", "", *lines, ""]) if lines else ""
+
+
+def _fit(entries: Iterable[str], limit: int, noun: str) -> list[str]:
+    """Return the entries that fit into `limit` characters, and a note that counts the others."""
+    kept, omitted = [], 0
+    for entry in entries:
+        limit -= len(entry) + 1
+        if limit < 0:
+            omitted += 1
+        else:
+            kept.append(entry)
+    note = f"- and {pluralize(omitted, f'more {noun}')}, which `gitmesh plan --verbose` lists"
+    return [*kept, note] if omitted else kept
+
+
+def _collapsed(lines: list[str], limit: int) -> str:
+    kept: list[str] = []
+    room = limit
+    for line in lines:
+        room -= len(line) + 1
+        if room < 0:
+            kept.append(f"and {len(lines) - len(kept)} more lines: run gitmesh plan")
+            break
+        kept.append(line)
+    text = "\n".join(kept)
+    fence = fence_for(text)
+    return f"<details><summary>All values and steps</summary>\n\n{fence}text\n{text}\n{fence}\n\n</details>\n"

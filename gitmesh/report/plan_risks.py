@@ -1,0 +1,112 @@
+"""State a plan's risks in sentences, each only once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from itertools import groupby
+
+from msgspec.structs import asdict
+
+from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.core.plan.public_changes import PublicChange, PublicKind
+from gitmesh.core.plan.risks import Category, PlanRisk, RiskKind
+from gitmesh.report.plan_values import ValueFilter
+from gitmesh.report.wording import join_with_and
+
+Quote = Callable[[str], str]
+"""Formats text from the repository, which must stay inert in the output."""
+
+_SENTENCES = {
+    RiskKind.PURGED: "{} will be deleted permanently ({})",
+    RiskKind.VOLUME_DELETED: "the volume {} will be deleted with its contents",
+    RiskKind.RESTORED: "the data of {} will be replaced from a backup ({})",
+    RiskKind.STARTS_EMPTY: "{} will start empty ({})",
+    RiskKind.COPIED: "{} will receive a copy of other data ({})",
+    RiskKind.KEY_WITHHELD: "the key {} will not be shared with the copy ({})",
+    RiskKind.KEY_REPLACED: "the key {} will be replaced, although existing data may need it",
+    RiskKind.DOWNGRADE: "{} will run an earlier version, which may be unable to read its data ({})",
+    RiskKind.MAJOR_VERSION: "{} will run another major version ({})",
+    RiskKind.DATA_UPGRADED: "the data of {} will be upgraded ({})",
+    RiskKind.DATA_MOVED: "the data of {} will move, with downtime ({})",
+    RiskKind.DATA_REUSED: "the existing data {} will be used again ({})",
+    RiskKind.TRANSFER_CANCELLED: "the data transfer of {} will be cancelled ({})",
+    RiskKind.BACKUPS_OFF: "{} will no longer be backed up",
+    RiskKind.BACKUPS_REDUCED: "{} will keep fewer restore points, and delete the others",
+    RiskKind.BACKUPS_MOVED: "{} will send its backups to {}, without the existing restore points",
+    RiskKind.TRUST_CHANGED: "the {} will have new settings for {}, which decide what nodes accept",
+    RiskKind.NODE_KEYS: "all secrets of {} will be sealed to new keys, whose holder can read them",
+    RiskKind.NODE_JOINS: "a machine will join as {}, and receive the secrets of that node's services",
+    RiskKind.REVEALED: "the secret {} will be revealed to {}",
+    RiskKind.SECRET_READ: "{} will read the supplied secret {}",
+    RiskKind.KEY_SHARED: "the key {} will be shared ({})",
+    RiskKind.SEAT_MOVED: "the seat {} will change its holder ({})",
+    RiskKind.SOURCE_CHANGED: "nodes will replace {} with {}",
+    RiskKind.UNREVIEWED_PUSHES: "the account {} will push previews to main without a review",
+    RiskKind.PRIVILEGED: "{} will run privileged, with full control of the node",
+    RiskKind.HOST_JOB: "{} will run {} as root on the node, outside any container",
+    RiskKind.HOST_WRITE: "{} will have write access to {} on the node",
+    RiskKind.HOST_READ: "{} will have read access to {} on the node",
+    RiskKind.HOST_NAMESPACE: "{} will share the node's {}",
+    RiskKind.DEVICE: "{} will use the device {}",
+    RiskKind.CAPABILITIES: "{} will have the capability {}",
+    RiskKind.GRANTED: "{} will be granted {}",
+    RiskKind.IMAGE_SOURCE: "{} will run an image from another repository, {}",
+    RiskKind.PUBLIC_PORT: "{} will open port {} to the internet",
+    RiskKind.SIGN_IN_OFF: "{} will serve {} without sign-in",
+    RiskKind.ACCESS_WIDENED: "{} will also admit {}",
+    RiskKind.ENVIRONMENT_CROSSED: "{} will become available to {}",
+    RiskKind.CONNECTS: "{} will be allowed to connect to {}",
+    RiskKind.ISOLATION_OFF: "{} will no longer block undeclared connections",
+    RiskKind.NODE_REVOKED: "{} will lose access to the mesh: services there keep running, but get no updates",
+    RiskKind.NODE_PAUSED: "{} will apply no changes until {}",
+    RiskKind.NODE_ADDRESS: "{} will be unreachable unless the machine has the address {}",
+    RiskKind.REMOVED: "{} will be removed; any data is kept until purged",
+    RiskKind.STOPPED: "{} will be stopped until resumed",
+    RiskKind.URL_GONE: "{} will no longer serve {}",
+    RiskKind.PROVIDER_INTERRUPTED: "{} will be interrupted, which affects {}",
+    RiskKind.ISOLATION_ON: "{} will block undeclared connections; `gitmesh status` lists those seen so far",
+    RiskKind.ROTATION_ABANDONED: "the rotation of {} will be abandoned, which can restart its readers",
+    RiskKind.ROTATION_FORCED: "the old value of {} will stop working, even for readers that lack the new one",
+    RiskKind.MAX_AGE: "{} will rotate and restart its readers once older than {}, possibly at once",
+}
+_PUBLIC_CHANGES = {
+    PublicKind.DNS: "change the DNS records of {subject} from {old} to {new}",
+    PublicKind.PORT: "clients of {subject} must connect to {new} instead of {old}",
+    PublicKind.LOCAL_PROXY: "{subject} needs a local proxy: set one up on {new}, then move DNS from {old}",
+    PublicKind.PROXY: "the proxy in front of {subject} must reach it on {new} instead of {old}",
+}
+
+
+def describe_risk(risk: PlanRisk, values: ValueFilter) -> str:
+    return _SENTENCES[risk.kind].format(risk.subject, values.detail(risk))
+
+
+def describe_public_change(change: PublicChange, quote: Quote = str) -> str:
+    fields = {key: quote(value) for key, value in asdict(change).items()}
+    return _PUBLIC_CHANGES[change.kind].format(**fields)
+
+
+def risk_sentences(
+    plan: MeshPlan,
+    values: ValueFilter,
+    most: int | None,
+    quote: Quote = str,
+    complete: Collection[Category] = (),
+) -> Iterator[tuple[Category, str]]:
+    """Yield the risks. Except in the `complete` categories, `most` limits the examples of each kind."""
+    for kind, risks in groupby(plan.risks, key=lambda each: each.kind):
+        limit = None if kind.category in complete else most
+        subjects: dict[str, list[str]] = {}
+        for each in risks:
+            subjects.setdefault(values.detail(each), []).append(each.subject)
+        examples = list(subjects)[:limit]
+        for detail in examples:
+            names = subjects.pop(detail)
+            listed = join_with_and(map(quote, names), limit or len(names))
+            yield kind.category, _SENTENCES[kind].format(listed, quote(detail))
+        if rest := sum(map(len, subjects.values())):
+            yield kind.category, f"{rest} more of this kind, which `gitmesh plan --verbose` lists"
+    for change in plan.public[:most]:
+        yield Category.AVAILABILITY, describe_public_change(change, quote)
+    if rest_count := len(plan.public) - len(plan.public[:most]):
+        yield Category.AVAILABILITY, f"{rest_count} more public addresses change"

@@ -1,0 +1,111 @@
+"""Prepare a plan's values for display. No value may reach a reader except through `ValueFilter`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from difflib import SequenceMatcher
+from functools import cached_property, lru_cache
+
+from msgspec import Struct
+
+from gitmesh.core.plan.differences import Difference, Scope
+from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.core.plan.risks import PlanRisk
+
+OMITTED = "(text)"
+_CONTEXT_LINES = 2
+_FILE_HEADER = re.compile(r"\S+ [0-7]+\s")
+
+
+class ShownDifference(Struct, frozen=True):
+    """A difference with masked values. If a value has several lines, both are None and `lines` is a diff."""
+
+    source: Difference
+    old: str | None = None
+    new: str | None = None
+    lines: tuple[str, ...] = ()
+
+
+class ValueFilter:
+    """Masks credentials in a plan's free text or, unless `free_text` is set, omits that text."""
+
+    def __init__(self, plan: MeshPlan, *, free_text: bool = True) -> None:
+        self._plan, self._free_text = plan, free_text
+
+    @cached_property
+    def _credentials(self) -> frozenset[str]:
+        """Return the operators' values whose names suggest a credential. Modules may insert them anywhere."""
+        from gitmesh.report.masking import looks_secret
+
+        texts = {each for service in self._plan.services for each in service.texts}
+        return frozenset(value for name, value in texts if looks_secret(name, value))
+
+    def detail(self, risk: PlanRisk) -> str:
+        if not risk.is_text:
+            return risk.detail
+        from gitmesh.report.masking import mask_credentials  # lazy: the patterns are slow to compile
+
+        return mask_credentials(risk.detail, self._credentials) if self._free_text else OMITTED
+
+    def show(self, difference: Difference) -> ShownDifference:
+        old, new = (self._mask(difference, each) for each in (difference.old, difference.new))
+        if "\n" not in f"{old}{new}":
+            return ShownDifference(difference, old, new)
+        return ShownDifference(difference, lines=_diff_lines(difference.old, difference.new, old, new))
+
+    def _mask(self, difference: Difference, value: str | None) -> str | None:
+        if not value or not (difference.is_text or value.isdecimal()):
+            return value
+        if difference.is_text and not self._free_text:
+            return OMITTED
+        from gitmesh.report import masking
+
+        if difference.scope is Scope.MESH and difference.key.startswith("notify."):
+            return masking.mask_address(value)
+        header, content = _split_file_header(difference, value)
+        if masking.looks_secret(_value_name(difference), content):
+            return header + "\n".join(masking.HIDDEN for _ in content.split("\n"))
+        return header + masking.mask_credentials(content, self._credentials)
+
+
+def _split_file_header(difference: Difference, value: str) -> tuple[str, str]:
+    """Separate a file's owner and mode from its content."""
+    found = _FILE_HEADER.match(value) if difference.key.startswith("file ") else None
+    return (found[0], value[found.end() :]) if found else ("", value)
+
+
+def _value_name(difference: Difference) -> str:
+    """Return the name of the variable, value or file, which may say that all of it is a credential."""
+    kind, _, name = difference.key.rpartition(" ")
+    if kind == "file":
+        return name.rpartition("/")[2].removesuffix("_file")
+    if difference.scope in (Scope.MODULE, Scope.CONTRACT):  # other keys of a secret only describe it
+        return name.removesuffix(".default").rpartition(".")[2]
+    return name
+
+
+@lru_cache(maxsize=256)  # every assignment of a module has the same files
+def _diff_lines(
+    old: str | None, new: str | None, old_shown: str | None, new_shown: str | None
+) -> tuple[str, ...]:
+    """Compare the real lines but return the masked ones, so that a changed credential is still a change."""
+    before, after, shown_before, shown_after = (
+        [] if each is None else each.removesuffix("\n").split("\n")
+        for each in (old, new, old_shown, new_shown)
+    )
+    lines: list[str] = []
+    for hunk in SequenceMatcher(None, before, after).get_grouped_opcodes(_CONTEXT_LINES):
+        lines += ["  …"] if lines else []
+        for tag, old_start, old_end, new_start, new_end in hunk:
+            removed, added = shown_before[old_start:old_end], shown_after[new_start:new_end]
+            lines += (
+                _prefixed(" ", added)
+                if tag == "equal"
+                else (*_prefixed("-", removed), *_prefixed("+", added))
+            )
+    return tuple(lines) or ("  only the final newline changes",)
+
+
+def _prefixed(sign: str, lines: list[str]) -> Iterator[str]:
+    return (f"{sign} {each.expandtabs(4)}" for each in lines)

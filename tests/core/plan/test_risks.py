@@ -1,0 +1,134 @@
+"""A plan names the decisive fact of each risky change, and nothing for a routine one."""
+
+import pytest
+
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.risks import RiskKind
+from gitmesh.report.plan import as_json
+from tests.core.plan.edited_mesh import APP, ASSIGNMENT, MESH, merged, plan_between, resolved, with_route
+
+ROUTED = with_route({"web.sign-in": True, "web.groups": ["staff"], "web.allow": ["192.0.2.0/24"]})
+KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIEg3N5sBGa1mnqzSZ4hSQIeWhA6XUiLAyRnh4fMLBbXM"
+OTHER_SEAL = f"x25519:{'9' * 42}E="
+
+
+def container(**settings):
+    return {APP: {"containers": {"helper": settings}}}
+
+
+def access(allow, path):
+    module = {
+        "requires": {"host": {"host": "access", "allow": allow}},
+        "containers": {"helper": {"mounts": {"/host": "host"}}},
+    }
+    return {APP: module, ASSIGNMENT: {"place": {"host": path}}}
+
+
+def route_values(**values):
+    return {ASSIGNMENT: {"values": {f"web.{key.replace('_', '-')}": each for key, each in values.items()}}}
+
+
+CASES = {
+    "routine image": ({}, container(image="docker.io/library/helper:1.1@sha256:…"), []),
+    "variable": ({}, container(env={"MODE": "quiet"}), []),
+    "major": ({}, container(image="docker.io/library/helper:2.0@sha256:…"), [("major-version", "app")]),
+    "downgrade": ({}, container(image="docker.io/library/helper:0.9@sha256:…"), [("downgrade", "app")]),
+    "publisher": (
+        {},
+        container(image="docker.io/other/helper:1.0@sha256:…"),
+        [("image-source", "docker.io/other/helper")],
+    ),
+    "privileged": (
+        {},
+        container(privileged=True, network="host"),
+        [("privileged", "app@athens"), ("host-namespace", "network")],
+    ),
+    "still privileged": (container(privileged=True), container(env={"MODE": "quiet"}), []),
+    "capability": ({}, container(capabilities=["NET_ADMIN"]), [("capabilities", "NET_ADMIN")]),
+    "unused grant": ({}, {ASSIGNMENT: {"grants": ["host-pid"]}}, [("granted", "host-pid")]),
+    "root directory": ({}, access("write", "/"), [("host-write", "/")]),
+    "other data": ({}, access("read", "/var/lib/mesh/agent"), [("host-read", "/var/lib/mesh/agent")]),
+    "host job": (
+        {},
+        {APP: {"jobs": {"trim": {"at": "daily", "host": ["fstrim", "-a"]}}}},
+        [("host-job", "fstrim -a")],
+    ),
+    "public port": ({}, {APP: {"requires": {"http": {"reach": "public"}}}}, [("public-port", "31000/tcp")]),
+    "supplied secret": (
+        {},
+        {ASSIGNMENT: {"values": {"env.RELAY": {"secret": "relay"}}}},
+        [("secret-read", "relay")],
+    ),
+    "other keys": ({}, {"nodes/athens.yaml": {"keys": {"seal": OTHER_SEAL}}}, [("node-keys", "athens")]),
+    "revoked": ({}, {"nodes/thebes.yaml": {"state": "revoked"}}, [("node-revoked", "thebes")]),
+    "revealed": ({}, {"reveals.yaml": {"app@athens.key": KEY}}, [("revealed", "app@athens.key")]),
+    "abandoned": (
+        {},
+        {"rotations.yaml": {"abandon": ["app@athens.key"]}},
+        [("rotation-abandoned", "app@athens.key")],
+    ),
+    "maximum age": ({}, {APP: {"requires": {"key": {"max-age": "1d"}}}}, [("max-age", "1d")]),
+    "backups off": ({}, {"mesh.yaml": {"backup": None}}, [("backups-off", "hellas")]),
+    "backups excluded": ({}, {"mesh.yaml": {"backup": {"exclude": ["app"]}}}, [("backups-off", "app")]),
+    "fewer points": ({}, {"mesh.yaml": {"backup": {"keep": {"daily": 1}}}}, [("backups-reduced", "hellas")]),
+    "isolation": ({}, {"mesh.yaml": {"isolation": "enforce"}}, [("isolation-on", "hellas")]),
+    "outbound": (
+        {ASSIGNMENT: {"outbound": []}},
+        {ASSIGNMENT: {"outbound": None}},
+        [("connects", "any address")],
+    ),
+    "stopped": ({}, {ASSIGNMENT: {"stopped": True}}, [("stopped", "app@athens")]),
+    "removed": ({}, {ASSIGNMENT: None}, [("removed", "app@athens")]),
+    "fresh": ({}, {ASSIGNMENT: {"fresh": ["data"]}}, [("starts-empty", "app@athens.data")]),
+    "provider": (
+        {},
+        {"assignments/sparta/server.yaml": {"values": {"env.MODE": "quiet"}}},
+        [("provider-interrupted", "app@athens")],
+    ),
+    "public path": (ROUTED, route_values(public_paths=["/api"]), [("sign-in-off", "/api")]),
+    "sign-in off": (ROUTED, route_values(sign_in=None, groups=None), [("sign-in-off", "app.example.org")]),
+    "any address": (ROUTED, route_values(allow=None), [("access-widened", "any address")]),
+    "group": (ROUTED, route_values(groups=["staff", "guests"]), [("access-widened", "group guests")]),
+    "renamed site": (ROUTED, route_values(name="new.example.org"), [("url-gone", "https://app.example.org")]),
+    "redirected site": (ROUTED, route_values(name="new.example.org", redirects=["app.example.org"]), []),
+}
+
+
+@pytest.mark.rule("G2")
+@pytest.mark.parametrize("case", CASES)
+def test_plan_has_exactly_the_expected_risks(case):
+    given, edit, expected = CASES[case]
+    risks = as_json(plan_between(given, edit), None, None, "")["risks"]
+    assert [each["kind"] for each in risks] == [kind for kind, _ in expected]
+    for risk, (_, particular) in zip(risks, expected, strict=True):
+        assert particular in (risk["subject"], risk["detail"]) and particular in risk["message"]
+
+
+def test_new_service_has_its_privileges_url_and_values():
+    complete = merged(merged(MESH, ROUTED), container(privileged=True))
+    old = resolved(merged(complete, {ASSIGNMENT: None}), EMPTY)
+    shown = as_json(plan_mesh(old, resolved(complete, old.record)), None, None, "")
+    assert [each["kind"] for each in shown["risks"]] == [RiskKind.PRIVILEGED]
+    site = {"url": "https://app.example.org", "sign-in": True, "allow": ["192.0.2.0/24"]}
+    assert {"assignment": "app@athens", "change": "new", "was": None, "sites": [site]} in shown["services"]
+    values = {
+        each["key"]: each.get("new") for each in shown["differences"] if each["subject"] == "app@athens"
+    }
+    assert values["title"] == values["env TITLE"] == "Notes"
+
+
+def test_seat_that_moves_to_another_server_is_named():
+    given = {
+        "mesh.yaml": {"seats": {"the-store": "store"}},
+        "modules/server/module.yaml": {"seats": ["the-store"]},
+        "assignments/sparta/server.yaml": {"holds": ["the-store"]},
+        ASSIGNMENT: {"pins": {"database": "server@sparta"}},
+    }
+    edit = {
+        "assignments/sparta/server.yaml": {"holds": None},
+        "assignments/thebes/server.yaml": {"holds": ["the-store"]},
+    }
+    assert [(each.kind, each.subject) for each in plan_between(given, edit).risks] == [
+        (RiskKind.SEAT_MOVED, "the-store")
+    ]

@@ -1,0 +1,156 @@
+"""A plan shows values and line differences, but no credential that someone wrote into the repository."""
+
+import json
+
+import pytest
+from msgspec.json import encode
+
+from benchmarks.synthetic import mesh_files
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.repo.load.commit import load
+from gitmesh.report.plan import as_json, as_summary, as_text, as_tree, outline
+from gitmesh.report.plan_markdown import as_markdown
+from tests.core.plan.edited_mesh import APP, ASSIGNMENT, plan_between
+
+WORD = "sunshine"
+"""A password that only its context gives away."""
+TOKEN = "q7Zk2vXw9Lp4Rt8Ys1Nb"
+TEXTS = [
+    f"postgres://app:{WORD}@db.example.org/app",
+    f"redis://:{WORD}@cache:6379",
+    f"https://api.example.org/v1?user=a&password={WORD}",
+    f"https://hooks.slack.com/services/T0/B0/{WORD}",
+    f"Server=db;User Id=app;Password={WORD};",
+    f"serve --password={WORD}",
+    f"serve --api-token {WORD} --quiet",
+    f"mysql -uroot -p{WORD} app",
+    f"curl -u admin:{WORD} https://example.org",
+    f"curl -H 'Authorization: Bearer {WORD}' https://example.org",
+    f"export DB_PASSWORD={WORD}",
+    f"echo $${{DB_PASSWORD:-{WORD}}}",
+    f'{{"client_secret": "{WORD}"}}',
+    f"smtp_password: {WORD}",
+    f"requirepass {WORD}",
+    f"CREATE USER app PASSWORD '{WORD}'",
+    f"licence {TOKEN}",
+    f"{'x' * 990} redis://:{WORD}{'y' * 20}@cache",
+]
+BLOCKS = [
+    f"-----BEGIN PRIVATE KEY-----\n{WORD}\n-----END PRIVATE KEY-----",
+    f"password: |\n  {WORD}\nport: 1",
+]
+
+
+def container(**settings):
+    return {APP: {"containers": {"app": settings}}}
+
+
+def file(text, path="/etc/app"):
+    return container(files={path: {"text": text}})
+
+
+def every_format(plan):
+    texts = as_text(plan, ""), as_tree(plan, "", 2000), as_markdown(plan, ""), as_summary(plan)
+    return "\n".join([*texts, json.dumps(as_json(plan, None, None, ""))])
+
+
+def assert_hidden(edit):
+    added, kept = plan_between({}, edit), plan_between(edit, container(command=["other"]), file("other"))
+    assert added.differences
+    for output in map(every_format, (added, kept)):
+        assert WORD not in output and TOKEN not in output
+
+
+@pytest.mark.rule("C10")
+@pytest.mark.parametrize("text", TEXTS, ids=lambda text: text[:30])
+def test_credential_in_a_text_is_hidden_wherever_it_is_written(text):
+    assert_hidden({ASSIGNMENT: {"values": {"title": text, "env.NOTE": text}}})
+    assert_hidden(container(command=["sh", "-c", text]))
+    assert_hidden(file(f"first\n{text}\nlast\n"))
+    assert_hidden({APP: {"jobs": {"trim": {"at": "daily", "host": ["sh", "-c", text]}}}})
+
+
+@pytest.mark.rule("C10")
+@pytest.mark.parametrize(
+    "edit",
+    [
+        *map(file, BLOCKS),
+        file(WORD, "/etc/app/password"),
+        container(env={"ADMIN_PASSWORD": WORD}),
+        container(env={"TOKEN_FILE": {"file": WORD}}),
+        container(command=["serve", "--password", WORD]),
+        container(files={"/etc/more": {"json": {"db": {"password": WORD}}}}),
+        {"mesh.yaml": {"notify": f"https://ntfy.example.org/{WORD}"}},
+        {
+            APP: {
+                "requires": {"db-password": {"operator": {"type": "string"}, "default": WORD}},
+                "containers": {"app": {"command": ["-x${db-password:value}"]}},
+            }
+        },
+    ],
+)
+def test_value_with_the_name_of_a_credential_is_hidden(edit):
+    assert_hidden(edit)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "https://example.org/docs?page=2",
+        "serve --workers 4 --password-file /run/secrets/password",
+        "reverse_proxy app:3000",
+        'psql --password "$PASSWORD"',
+    ],
+)
+def test_ordinary_text_is_shown(text):
+    (difference,) = as_json(plan_between({}, {ASSIGNMENT: {"values": {"env.NOTE": text}}}), None, None, "")[
+        "differences"
+    ]
+    assert (difference["key"], difference["old"], difference["new"]) == ("env NOTE", None, text)
+
+
+def test_file_shows_changed_lines_even_if_only_a_password_changes():
+    lines = [f"line {number}" for number in range(20)]
+    old, new = ("\n".join([*lines, f"password = {each}", *lines]) for each in (WORD, "moonlight"))
+    (difference,) = as_json(plan_between(file(old), file(new)), None, None, "")["differences"]
+    changed = ["- password = ********", "+ password = ********"]
+    assert difference["lines"] == ["  line 18", "  line 19", *changed, "  line 0", "  line 1"]
+
+
+def test_outline_without_free_text_keeps_numbers_and_names():
+    values = {"title": "Diary", "env.WORKERS": 4711, "env.NOTE": "private"}
+    job = {APP: {"jobs": {"trim": {"at": "daily", "host": ["fstrim"]}}}}
+    plan = plan_between({}, {ASSIGNMENT: {"values": values}, "mesh.yaml": {"domain": "example.net"}}, job)
+    full, limited = (encode(outline(plan, free_text=each)).decode() for each in (True, False))
+    for word in ("Diary", "private", "fstrim"):
+        assert word in full and word not in limited
+    assert "4711" in limited and "example.net" in limited
+
+
+def test_text_from_the_repository_stays_inside_code():
+    text = "`` @team <img src=x> [a](b)"
+    above = as_markdown(plan_between({}, {ASSIGNMENT: {"values": {"title": text}}}), "").partition(
+        "<details>"
+    )[0]
+    assert above.count(text) == above.count(f"``` {text} ```") == 2
+
+
+@pytest.mark.integration
+def test_comment_about_a_thousand_nodes_fits_and_states_each_risk_once():
+    files = dict(mesh_files(1000, assignments=1, modules=80))
+    edited = {}
+    for path, blob in files.items():
+        if path.startswith("modules/app"):
+            edited[path] = blob.replace(b"\n    publish:", b"\n    privileged: true\n    publish:")
+        else:
+            edited[path] = blob.replace(b".example.org", b".example.net")
+    old = resolve(load(files)[0], EMPTY)
+    plan = plan_mesh(old, resolve(load(edited)[0], old.record, validate=False))
+    assert len(plan.risks) > 1900
+    for verbose in (False, True):
+        comment = as_markdown(plan, "", verbose=verbose)
+        above, _, details = comment.partition("<details>")
+        assert len(comment) < 65_000 and details.endswith("</details>\n")
+        assert above.count("privileged, with") == 1 and "gitmesh plan --verbose" in above
