@@ -20,7 +20,7 @@ FOUNDATION = {
     "postgres": "holds: [mesh-store]\n",
     "caddy": "holds: [mesh-edge]\nvalues: {acme: ops@example.org}\n",
     "gitmesh-vault": "holds: [mesh-vault]\n",
-    "gitmesh-controller": "holds: [mesh-controller]\n",
+    "gitmesh-controller": "holds: [mesh-controller]\ngrants: [host-job]\n",
 }
 MODULES = 70
 MOST_NODES = 60_000

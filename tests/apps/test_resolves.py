@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from gitmesh.app.workspace.shipped import shipped_modules
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.record import Record
+from gitmesh.core.resolve.path_warnings import unmounted_path_warnings
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from tests.apps.bundled import read_module
@@ -40,6 +41,8 @@ def assign(assignments: dict[str, Any], module: str, with_optional: bool = False
         "place": place,
         "uses": uses,
     }
+    if any("host" in job for job in definition.get("jobs", {}).values()):
+        assignments[module]["grants"] = ["host-job"]
     if "edge-certificate" in definition.get("provides", ()):
         assign(assignments, providers()["route"])
     for name, requirement in definition.get("requires", {}).items():
@@ -84,4 +87,5 @@ def test_module_resolves(module: str) -> None:
             }
             resolution = resolve(replace(mesh, handed=handed), Record())
             assert [(each.code, each.message) for each in (*refusals, *resolution.refusals)] == []
+            assert list(unmounted_path_warnings(resolution)) == []
             assert f"{module}@delphi" in build_declarations(resolution)["delphi"].assignments

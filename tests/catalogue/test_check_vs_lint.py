@@ -31,7 +31,9 @@ def mesh(keys: str, more: str = "", image: str = "app:1", script: bytes = b"") -
     """Return the template plus an assigned module whose container `app` has `keys`."""
     source = f"image: 'docker.io/library/{image}@sha256:{'0' * 64}'"
     text = f"module: app\n{more}\ncontainers:\n  app: {{{source}, {keys}}}\n  cache: {{{source}}}\n"
-    return template() | {"modules/app/module.yaml": text.encode(), "modules/app/begin": script, ASSIGNED: b""}
+    grants = b"grants: [host-job]\n" if "host: [" in more else b""
+    own = {"modules/app/module.yaml": text.encode(), "modules/app/begin": script, ASSIGNED: grants}
+    return template() | own
 
 
 def job(command: str) -> str:

@@ -53,7 +53,9 @@ def mirror(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mirror]:
     for node in ("athens", "sparta"):
         shutil.rmtree(world.mesh / "assignments" / node)
     (world.mesh / "assignments/delphi/caddy.yaml").unlink()
-    world.write("assignments/sparta/gitmesh-controller.yaml", "holds: [mesh-controller]\n")
+    world.write(
+        "assignments/sparta/gitmesh-controller.yaml", "holds: [mesh-controller]\ngrants: [host-job]\n"
+    )
     with running_gitea() as server:
         server.api("POST", "/orgs/acme/repos", {"name": "mesh", "private": True})
         world.edit("mesh.yaml", ["forge"], {"kind": "gitea", "url": f"{server.url}/acme/mesh"})

@@ -19,7 +19,8 @@ ASSIGNMENT = "assignments/sparta/mariadb.yaml"
 
 
 def push_image_tag(world: World, tag: str) -> None:
-    world.write(MODULE, re.sub(r"mariadb:[0-9.]+@", f"mariadb:{tag}@", (world.mesh / MODULE).read_text()))
+    image = f"mariadb:{tag}@sha256:{tag.replace('.', ''):0<64}"
+    world.write(MODULE, re.sub(r"mariadb:[0-9.]+@sha256:\w+", image, (world.mesh / MODULE).read_text()))
     world.commit_push(tag)
 
 

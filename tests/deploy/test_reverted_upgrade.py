@@ -30,7 +30,8 @@ containers:
 
 def push_version(world: World, version: str) -> set[Code]:
     """Push and deploy an image version, and return the refusal codes."""
-    world.write(MODULE, re.sub(r"1\.25\.0", version, NOTES))
+    digest = version.replace(".", "").ljust(64, "0")
+    world.write(MODULE, re.sub(r"1\.25\.0\S+", f"{version}@sha256:{digest}", NOTES))
     world.commit_push(version)
     return {each.code for each in world.deploy().refusals}
 

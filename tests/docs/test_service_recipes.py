@@ -249,7 +249,9 @@ def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> No
     if title.startswith("Upgrade PostgreSQL"):
         house.world.use_manual_moves()
         module = house.world.mesh / "modules/postgres/module.yaml"
-        module.write_text(module.read_text().replace("postgres:17.12", "postgres:18.1"))
+        module.write_text(
+            re.sub(r"postgres:17\.12\S*", f"postgres:18.1@sha256:{'1' * 64}", module.read_text())
+        )
     around = (
         postgres_with_lost_database
         if title.startswith(WITH_SERVER)

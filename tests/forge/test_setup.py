@@ -96,7 +96,7 @@ def create_operator(gitea: GiteaServer, tmp_path: Path, monkeypatch: pytest.Monk
     world = World.begin(tmp_path, int(time.time()), enrolled=())
     for name in ("athens/gitea", "sparta/postgres", "delphi/caddy"):
         (world.mesh / f"assignments/{name}.yaml").unlink()
-    world.write(CONTROLLER, "holds: [mesh-controller]\n")
+    world.write(CONTROLLER, "holds: [mesh-controller]\ngrants: [host-job]\n")
     world.commit_push()
     generate_key(tmp_path / "id")
     (tmp_path / "ssh_config").write_text(

@@ -39,7 +39,9 @@ exec sh -c "$command"
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     """An undeployed mesh with a controller."""
     world = World.begin(tmp_path, int(time.time()), enrolled=())
-    world.write("assignments/delphi/gitmesh-controller.yaml", "holds: [mesh-controller]\n")
+    world.write(
+        "assignments/delphi/gitmesh-controller.yaml", "holds: [mesh-controller]\ngrants: [host-job]\n"
+    )
     world.commit_push()
     for name in ("mesh", "mesh-mailbox"):
         git(tmp_path, "init", "-q", "--bare", f"forge/acme/{name}.git")

@@ -13,7 +13,7 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.catalogue.bundled import readable_by, release_files
-from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, V0_3, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_3
 from gitmesh.trust import canonical
 from gitmesh.trust.envelope import DocumentKind, read_unverified, sign
 from gitmesh.trust.errors import VerificationReason
@@ -26,7 +26,6 @@ from tests.years.released_programs import REVISIONS, ReleasedProgram
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 UNREADABLE = 75
-WITH_CURRENT_FORMATS = [each for each in REVISIONS if can_read(each, FORMAT_RELEASES[-1])]
 
 
 @pytest.fixture
@@ -57,17 +56,7 @@ def deploy(world: World) -> None:
     git(world.mesh, "fetch", "-q")
 
 
-@pytest.mark.parametrize("release", WITH_CURRENT_FORMATS)
-def test_release_with_the_current_formats_reads_an_upgraded_mesh(release, webhook, tmp_path_factory):
-    program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
-    world = deployed_mesh(tmp_path_factory.mktemp("world"), __version__, webhook)
-    status = program.run("status", "--repo", world.mesh, "--notify", world.folder / "told.json")
-    assert status.returncode == 0 and not webhook.heard
-    pulled = program.run("pull", "--retry", "--root", world.root("delphi"), "--format=json")
-    assert pulled.returncode == 0 and not json.loads(pulled.stdout)["stale"], pulled.stdout
-
-
-@pytest.mark.parametrize("release", [each for each in REVISIONS if each not in WITH_CURRENT_FORMATS])
+@pytest.mark.parametrize("release", REVISIONS)
 def test_released_status_fails_and_alerts_in_the_current_formats(release, webhook, tmp_path_factory):
     program = ReleasedProgram.extract(release, tmp_path_factory.mktemp("program"))
     world = deployed_mesh(tmp_path_factory.mktemp("world"), release, webhook)

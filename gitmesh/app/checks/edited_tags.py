@@ -12,7 +12,7 @@ from pathlib import Path
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.image_overrides import pin_of
-from gitmesh.core.model.image_versions import repository, tag_of
+from gitmesh.core.model.image_versions import confirmation_key, repository, tag_of
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.repo.git.log import added_lines
 
@@ -48,11 +48,6 @@ class TagHistory:
 
 def _digest_key(module: str, image: str) -> tuple[str, str, str]:
     return module, repository(image), image.partition("@")[2]
-
-
-def confirmation_key(image: str) -> str:
-    """Return the key under `exceptions` which states that the image's tag has its digest."""
-    return f"{tag_of(image)}@{image.partition('@sha256:')[2][:12]}"
 
 
 def describe_edited_tag(image: str, earlier: str) -> str:

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh import __version__
-from gitmesh.app.checks.edited_tags import TagHistory, confirmation_key
+from gitmesh.app.checks.edited_tags import TagHistory
 from gitmesh.app.edits.image_edits import can_override_images, put_images
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
@@ -24,7 +24,7 @@ from gitmesh.catalogue.bundled import module_path, origin_of, release_files, rel
 from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_overrides import effective_pins, overriding_keys
-from gitmesh.core.model.image_versions import repository
+from gitmesh.core.model.image_versions import confirmation_key, repository
 from gitmesh.core.model.mesh import Assignment, Json, Mesh
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_unavailable

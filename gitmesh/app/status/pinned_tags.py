@@ -9,10 +9,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.app.checks.edited_tags import TagHistory, confirmation_key
+from gitmesh.app.checks.edited_tags import TagHistory
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_versions import confirmation_key
 from gitmesh.repo.git.approved_commit import fetch_deployed
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.run import RepoError

@@ -308,7 +308,7 @@ def _check_after(checker: ModuleChecker) -> None:
 
 def _check_paths(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
     """Refuse absolute paths in environment variables that are outside the container's known paths (A3)."""
-    always = [*_unconditional_paths(container), *_unconditional_paths(inside)]
+    always = [*unconditional_paths(container), *unconditional_paths(inside)]
     for part in container_parts(container):
         other_parts = (
             other
@@ -349,7 +349,7 @@ def named_paths(text: Text) -> list[str]:
     return _PATH.findall(plain) if "/" in plain else []
 
 
-def _unconditional_paths(container: Container) -> list[str]:
+def unconditional_paths(container: Container) -> list[str]:
     """Return the container's mount, file, image, tmpfs and standard paths, ignoring `when`."""
     own = EnvironmentPart(None, container, container.place)
     return [*mount_targets(own), *container.image_paths, *container.plain.get("tmpfs", {}), *_STANDARD_PATHS]

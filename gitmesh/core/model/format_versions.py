@@ -18,8 +18,9 @@ FIRST_RELEASE = "0.1.0"
 V0_2 = "0.2.0"
 V0_3 = "0.3.0"
 V0_4 = "0.4.0"
+V0_5 = "0.5.0"
 
-FORMAT_RELEASES = (V0_2, V0_3, V0_4)
+FORMAT_RELEASES = (V0_2, V0_3, V0_4, V0_5)
 """The releases that changed the published documents, in order."""
 
 
@@ -39,6 +40,15 @@ def release_numbers(version: str) -> tuple[int, ...]:
 def can_read(release: str, since: str) -> bool:
     """Return whether `release` can read the formats introduced in release `since`."""
     return release_numbers(release) >= release_numbers(since)
+
+
+def is_strict(named: str | None) -> bool:
+    """Return whether a mesh that names this release is refused for what earlier releases accepted.
+
+    The deployed formats do not count, or the commit that raises the release would deploy once and then block
+    every later deploy.
+    """
+    return can_read(named or FIRST_RELEASE, V0_5)
 
 
 def release_to_record(release: str | None) -> str | None:

@@ -37,6 +37,11 @@ def tag_of(image: str) -> str:
     return image.partition("@")[0].rpartition(":")[2]
 
 
+def confirmation_key(image: str) -> str:
+    """Return the key under `exceptions` which states that the image's tag has its digest."""
+    return f"{tag_of(image)}@{image.partition('@sha256:')[2][:12]}"
+
+
 def major_of(image: str) -> str | None:
     """Return the major version in the image's tag, or None."""
     found = _leading_version(image)

@@ -17,3 +17,14 @@ def contains_any_path(folder: str, paths: Iterable[str]) -> bool:
 def innermost_folder(path: str, folders: Iterable[str]) -> str | None:
     """Return the deepest of `folders` that contains `path`, or None."""
     return max((each for each in folders if is_at_or_below(path, each)), key=len, default=None)
+
+
+def normalise_path(path: str) -> str:
+    """Return an absolute path without `.`, `..`, and repeated or trailing slashes."""
+    parts: list[str] = []
+    for each in path.split("/"):
+        if each == "..":
+            del parts[-1:]
+        elif each not in ("", "."):
+            parts.append(each)
+    return "/" + "/".join(parts)

@@ -214,6 +214,7 @@ class Record(Struct, frozen=True):
     - `restored`: by identity, the last restore request that was consumed.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
     - `removed_backups`: the state of those identities that have no assignment (`core.data.removed_backups`).
+    - `tags`: by `MODULE@DIGEST`, the tag of each image with versioned data (`core.resolve.upgrade_digests`).
     """
 
     assignments: Mapping[str, AssignmentRecord] = field(default_factory=dict)
@@ -232,6 +233,7 @@ class Record(Struct, frozen=True):
     next_transfer: int = 1
     restored: Mapping[str, int] = field(default_factory=dict)
     removed_backups: Mapping[str, RemovedState] = field(default_factory=dict)
+    tags: Mapping[str, str] = field(default_factory=dict)
 
     def transfers_of(self, identity: str) -> list[RecordedTransfer]:
         """Return an application's open transfer, if any, followed by its reversal."""

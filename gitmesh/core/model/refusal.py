@@ -79,6 +79,7 @@ class Code(StrEnum):
     PIN_BESIDE_SEAT = "pin-beside-seat"
     PIN_ON_HOST = "pin-on-host"
     NO_PROVIDER = "no-provider"
+    NARROW_UNMET = "narrow-unmet"
     AMBIGUOUS_PROVIDER = "ambiguous-provider"
     ENVIRONMENT_CROSSED = "environment-crossed"
     SECRET_CROSSED = "secret-crossed"  # noqa: S105 - not a secret

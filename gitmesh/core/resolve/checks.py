@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import handed_value_fix
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.cycles import find_cycle
-from gitmesh.core.model.format_versions import V0_2, can_read
+from gitmesh.core.model.format_versions import V0_2, V0_5, can_read, is_strict
 from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
@@ -24,9 +24,9 @@ from gitmesh.core.resolve.data_copies import check_borrowed_keys
 from gitmesh.core.resolve.edge_certificates import check_edge_certificates
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
-from gitmesh.core.resolve.field_checks import check_readable
+from gitmesh.core.resolve.field_checks import check_narrowed, check_readable
 from gitmesh.core.resolve.fixed_secrets import check_fixed_secrets
-from gitmesh.core.resolve.grants import check_addresses, check_grants
+from gitmesh.core.resolve.grants import check_addresses, check_grants, check_host_jobs
 from gitmesh.core.resolve.image_checks import check_image_overrides
 from gitmesh.core.resolve.issuers import check_issuer_access, check_issuers
 from gitmesh.core.resolve.mass_removal import check_drops
@@ -40,13 +40,19 @@ from gitmesh.core.resolve.registries import check_own_registries
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.routes import check_proxy, check_routes
-from gitmesh.core.resolve.seats import check_guarded_seats
+from gitmesh.core.resolve.seats import check_guarded_seats, check_single_vault
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.setting_checks import check_settings
 from gitmesh.core.resolve.stops import check_stops
 from gitmesh.core.resolve.switched_ports import check_switched_ports
 from gitmesh.core.resolve.transfer_checks import check_restores, check_transfers
-from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
+from gitmesh.core.resolve.uniqueness import (
+    check_names,
+    check_places,
+    check_shared_hosts,
+    check_vacated_places,
+)
+from gitmesh.core.resolve.upgrade_digests import check_upgrade_digests
 
 
 def check_identities(draft: ResolutionDraft) -> Iterator[Refusal]:
@@ -272,8 +278,26 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_removals,
     check_stops,
     check_data,
+    check_upgrade_digests,
     check_bucket_switches,
     check_transfers,
     check_restores,
     check_borrowed_keys,
 )
+
+STRICT_CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
+    check_host_jobs,
+    check_narrowed,
+    check_shared_hosts,
+    check_single_vault,
+)
+"""The rules that a working mesh of an earlier release may break. They only warn until it names 0.5.0."""
+
+
+def run_checks(draft: ResolutionDraft) -> tuple[list[Refusal], list[Refusal]]:
+    """Return the refusals and the warnings of all checks."""
+    refusals = [each for check in CHECKS for each in check(draft)]
+    strict = [each for check in STRICT_CHECKS for each in check(draft)]
+    if is_strict(draft.mesh.gitmesh):
+        return refusals + strict, []
+    return refusals, [replace(each, message=f"{each.message}; format {V0_5} refuses this") for each in strict]

@@ -1,10 +1,16 @@
-"""Check that every ask and served field is readable, so that later stages cannot fail on one."""
+"""Check that every ask and served field is readable, so that later stages cannot fail on one, and valid."""
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+
+from gitmesh.core.contract.values import check_value
 from gitmesh.core.definition.reads import tree_references
-from gitmesh.core.model.mesh import ProviderKind
-from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.model.declaration import TextWithHoles
+from gitmesh.core.model.mesh import Json, ProviderKind
+from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace, drop_fix
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
@@ -66,3 +72,40 @@ def _is_assignment_independent(binding: Binding, part: str) -> bool:
     if ask.from_operator:
         return f"{binding.requirement.name}.{part}" not in binding.consumer.values
     return not tree_references(binding.requirement.asks.get(part))
+
+
+def check_narrowed(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse served and derived values that violate the consumer's `narrow` (A6).
+
+    The vault and the nodes check secrets and answers, which are not known here.
+    """
+    for binding in draft.bindings.values():
+        for name, narrowing in binding.requirement.narrow.items():
+            declared = binding.contract.fields.get(name)
+            if declared is None or declared.secret:
+                continue
+            with suppress(UnreadableFieldError):
+                value = draft.reader.field(binding.consumer.id, binding.requirement.name, name)
+                if isinstance(value, TextWithHoles):
+                    continue
+                if isinstance(value, str) and declared.schema.get("type") in ("integer", "boolean"):
+                    with suppress(ValueError):  # `serves` holds even numbers as text
+                        value = json.loads(value)
+                if problem := check_value(narrowing, value):
+                    yield _narrow_refusal(binding, name, value, problem)
+
+
+def _narrow_refusal(binding: Binding, name: str, value: Json, problem: str) -> Refusal:
+    consumer, requirement = binding.consumer, binding.requirement
+    return Refusal(
+        Code.NARROW_UNMET,
+        f"{consumer.id}.{requirement.name}.{name}",
+        f"{binding.by} serves `{value}` as `{name}`, but `narrow` excludes that: {problem}",
+        requirement.at.child("narrow", name),
+        related=(RelatedPlace(consumer.at, f"{consumer.id} is assigned here"),),
+        answers=(
+            Fix(f"use a provider whose `{name}` satisfies the constraint"),
+            drop_fix("or remove the constraint, if the service works with this value"),
+        ),
+        root=f"narrow {consumer.source_module}.{requirement.name}.{name} {binding.by}",
+    )

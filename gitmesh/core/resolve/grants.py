@@ -6,12 +6,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
 from gitmesh.core.definition.checker import address_fix, place_fix
-from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind
+from gitmesh.core.model.format_versions import is_strict
+from gitmesh.core.model.mesh import Assignment, Container, Job, Mesh, Module, ProviderKind
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace
 from gitmesh.core.model.system_folders import CLEARED_FOLDERS, GITMESH_FOLDERS, is_system_folder
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.candidates import loaded_cleanly
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
+HOST_JOB = "host-job"
+"""The grant for jobs that run on the node itself, without a sandbox."""
 _DNS_PORT = 53
 
 
@@ -25,16 +29,46 @@ def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
     for assignment in draft.demand.assignments:
         for grant, at in _required_grants(mesh, assignment, bindings, directories.get(assignment.node, ())):
             if grant not in assignment.grants and not assignment.disposable:  # a preview has its own refusal
-                yield Refusal(
-                    Code.GRANT_MISSING,
-                    assignment.id,
-                    f"`{assignment.module}` needs `{grant}`, but the assignment does not grant it",
-                    assignment.at.child("grants"),
-                    f"no grant of `{grant}`",
-                    related=(RelatedPlace(at, "needed here"),),
-                    answers=(_grant_fix(assignment, grant),),
-                    root=f"grant {assignment.id} {grant}",
-                )
+                yield _grant_refusal(assignment, grant, at, _grant_fix(assignment, grant))
+
+
+def check_host_jobs(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse jobs on the host that the assignment does not grant."""
+    mesh = draft.mesh
+    for assignment in lacking_host_job_grant(mesh):
+        fix = _grant_fix(assignment, HOST_JOB)
+        if not is_strict(mesh.gitmesh):  # an older controller would refuse the grant
+            fix = Fix("review the job; an upgrade grants the jobs that already run", "gitmesh upgrade")
+        for job in host_jobs(mesh.modules[assignment.module]):
+            yield _grant_refusal(assignment, HOST_JOB, job.at.child("host"), fix)
+
+
+def host_jobs(module: Module) -> list[Job]:
+    return [each for each in module.jobs.values() if each.where == "host"]
+
+
+def lacking_host_job_grant(mesh: Mesh) -> list[Assignment]:
+    """Return the assignments that need `host-job` and lack it, except previews, which cannot have it."""
+    modules = {name for name, module in mesh.modules.items() if host_jobs(module)}
+    with_jobs = (each for each in mesh.assignments.values() if each.module in modules)
+    return [
+        each
+        for each in with_jobs
+        if HOST_JOB not in each.grants and not each.disposable and loaded_cleanly(mesh, each)
+    ]
+
+
+def _grant_refusal(assignment: Assignment, grant: str, needed_at: At, fix: Fix) -> Refusal:
+    return Refusal(
+        Code.GRANT_MISSING,
+        assignment.id,
+        f"`{assignment.module}` needs `{grant}`, but the assignment does not grant it",
+        assignment.at.child("grants"),
+        f"no grant of `{grant}`",
+        related=(RelatedPlace(needed_at, "needed here"),),
+        answers=(fix,),
+        root=f"grant {assignment.id} {grant}",
+    )
 
 
 def _grant_fix(assignment: Assignment, grant: str) -> Fix:
@@ -53,6 +87,7 @@ def _grant_fix(assignment: Assignment, grant: str) -> Fix:
 def possible_grants(module: Module) -> list[str]:
     """Return every grant that an assignment of `module` could need, whatever paths it uses."""
     found = [grant for each in module.runs for grant, _ in container_grants(each)]
+    found += [HOST_JOB] if host_jobs(module) else []
     reached = [each for each in module.requires.values() if each.contract in ("device", "access")]
     return sorted({*found, *(f"{each.contract}:{each.name}" for each in reached)})
 

@@ -12,7 +12,7 @@ from gitmesh.core.model.mesh import PRODUCTION, Assignment, Mesh, Requirement
 from gitmesh.core.model.preview import close_fix, preview_number, preview_refusal
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, drop_fix
 from gitmesh.core.resolve.crossings import own_secret_fix, supplied_secrets
-from gitmesh.core.resolve.grants import container_grants
+from gitmesh.core.resolve.grants import container_grants, host_jobs
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -93,7 +93,7 @@ def _risks(mesh: Mesh, preview: Assignment, requirements: Sequence[Requirement])
         yield f"have the grant `{grants[0]}`"
     if preview.place or preview.from_:
         yield "use `place` or `from`"
-    if any(job.where == "host" for job in module.jobs.values()):
+    if host_jobs(module):
         yield "run a job on the host"
     for each in requirements:
         if each.contract in ("access", "device"):

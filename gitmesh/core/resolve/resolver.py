@@ -60,7 +60,7 @@ from gitmesh.core.resolve.candidates import (
     may_need_refused_file,
     offers_of,
 )
-from gitmesh.core.resolve.checks import CHECKS
+from gitmesh.core.resolve.checks import run_checks
 from gitmesh.core.resolve.data_copies import with_borrowed_keys
 from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
@@ -90,6 +90,7 @@ from gitmesh.core.resolve.undeclared_moves import (
     suspected_node_renames,
     undeclared_move_refusals,
 )
+from gitmesh.core.resolve.upgrade_digests import with_tags
 from gitmesh.core.resolve.upgrades import check_pending_upgrades, with_versions
 
 
@@ -113,6 +114,8 @@ class Resolution(Struct, frozen=True):
     """The release whose formats the deploy uses."""
     complete: bool = True
     """Whether every stage produced all its values, so that any refusals come from checks."""
+    warnings: tuple[Refusal, ...] = ()
+    """The findings of `STRICT_CHECKS`, if the mesh names an earlier release."""
 
     @property
     def reader(self) -> FieldReader:
@@ -124,7 +127,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
 
     The `earlier` mesh only decides which of two claims to a name, identity, port or path is refused. Each
     stage refuses only the values that it cannot produce and continues, so one run reports every mistake
-    (B10). `CHECKS` then validates the values, unless `validate` is false.
+    (B10). `run_checks` then validates the values, unless `validate` is false.
     """
     record = drop_dead_transfers(mesh, record)
     # Apply renames and moves first, or a moved assignment would look like a removal and an addition.
@@ -153,6 +156,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     )
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
+    versioned = with_tags(mesh, versioned)
     versioned = with_release_images(mesh, renamed_record, versioned)
     versioned = with_former_ports(on_todays_nodes, versioned, names if moved else {})
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)
@@ -186,8 +190,8 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
         *version_refusals,
         *decided.refusals,
     ]
-    checks = CHECKS if validate else ()
-    refusals = [*stage_refusals, *folder_refusals, *(each for check in checks for each in check(draft))]
+    check_refusals, warnings = run_checks(draft) if validate else ([], [])
+    refusals = [*stage_refusals, *folder_refusals, *check_refusals]
     refusals = [with_close_fix(draft, each) for each in without_inherited_refusals(mesh, refusals)]
     return Resolution(
         mesh=mesh,
@@ -202,6 +206,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
         taken_up=reclaimed,
         formats=formats,
         complete=not stage_refusals,
+        warnings=merge_spread_refusals(mesh, sort_refusals([*without_inherited_refusals(mesh, warnings)])),
     )
 
 

@@ -76,7 +76,7 @@ def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
 
     Filling a seat for the first time is not a move. The trust root decides where the vault is. An unsigned
     root that moves it is accepted here, because it must reach main to be signed; `awaits_root` then delays
-    the approval.
+    the approval. On its node, the vault's seat must stay with the store.
     """
     mesh = draft.mesh
     for seat in GUARDED_SEATS:
@@ -84,27 +84,58 @@ def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
         if seat == "mesh-vault" and mesh.vault is not None:
             if after is not None and mesh.assignments[after].node not in (mesh.vault, mesh.next_vault):
                 yield _wrong_vault_node_refusal(mesh, mesh.assignments[after], mesh.vault)
-            continue
+                continue
+            if not _replaces_vault_store(draft):
+                continue
         if before is None or after is None or before == after or _is_on_revoked_node(mesh, before):
             continue
         node, holder = node_of(before), mesh.assignments[after]
         if node in mesh.nodes and mesh.nodes[node].successor == holder.node:
             continue
+        keep = _keep_seat_fix(mesh, holder, seat, before)
+        revoke = Fix(
+            f"if `{node}` is lost, set `state: revoked` in nodes/{node}.yaml, keep that file, and "
+            "follow the break-glass procedure",
+            "gitmesh explain seat-break-glass",
+            cost=Cost.STOPS_SERVICE,
+        )
         yield Refusal(
             Code.SEAT_BREAK_GLASS,
             after,
             f"`{seat}` is held by {before} and cannot be moved just by changing an assignment",
             holder.at.child("holds", holder.holds.index(seat)),
-            answers=(
-                _keep_seat_fix(mesh, holder, seat, before),
-                Fix(
-                    f"if `{node}` is lost, set `state: revoked` in nodes/{node}.yaml, keep that file, and "
-                    "follow the break-glass procedure",
-                    "gitmesh explain seat-break-glass",
-                    cost=Cost.STOPS_SERVICE,
-                ),
-            ),
+            answers=(keep,) if node == holder.node else (keep, revoke),
         )
+
+
+def _replaces_vault_store(draft: ResolutionDraft) -> bool:
+    """Return whether the vault stays on its node, but its seat goes to an assignment with another store."""
+    # `draft.record` has followed a renamed holder, which keeps its data.
+    before, after = draft.record.holders.get("mesh-vault"), draft.holders.get("mesh-vault")
+    if before is None or after is None or before == after or node_of(before) != node_of(after):
+        return False
+    # Earlier releases let the seat leave the store in use, which is that of the first vault by name.
+    return not (after < before and after in draft.record.assignments)
+
+
+def check_single_vault(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse a second vault on the holder's node, because the node uses only the first store by name."""
+    mesh, holder = draft.mesh, draft.holders.get("mesh-vault")
+    modules = (name for name, module in mesh.modules.items() if "secret" in module.provides)
+    vaults = sorted({f"{name}@{node_of(holder or '')}" for name in modules} & mesh.assignments.keys())
+    if holder is None or len(vaults) < 2:
+        return
+    in_use = next((each for each in vaults if each in draft.record.assignments), holder)
+    seat = "" if in_use == holder else f", and give `mesh-vault` back to {in_use}"
+    for id_ in vaults:
+        if id_ != in_use:
+            yield Refusal(
+                Code.SEAT_BREAK_GLASS,
+                id_,
+                f"a node can run only one vault, and {in_use} has the store",
+                mesh.assignments[id_].at,
+                answers=(Fix(f"remove this assignment{seat}"),),
+            )
 
 
 def awaits_root(mesh: Mesh) -> str:

@@ -12,7 +12,8 @@ from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.mesh import Json, Mesh, ProviderKind
+from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh, ProviderKind
+from gitmesh.core.model.preview import preview_number
 from gitmesh.core.model.record import DataOrigin, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.route import has_options
@@ -80,6 +81,39 @@ def _claim_route(
             yield _name_held_refusal(route, ask, first, f"`{name}{path}` overlaps a name that is used")
             return
         owners["route", name, path] = route, ask
+
+
+def check_shared_hosts(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse a host name whose paths belong to several environments or previews, which would share cookies.
+
+    Production keeps its names. Two claims to the same path are left to `check_names`.
+    """
+    if len({_audience(each) for each in draft.demand.assignments}) < 2:
+        return
+    routes = [each for each in draft.bindings.values() if has_options(each.contract)]
+    routes.sort(key=lambda each: _seniority(each, draft.record, draft.earlier))
+    routes.sort(key=lambda each: (each.consumer.environment != PRODUCTION, bool(each.consumer.disposable)))
+    exact: dict[str, list[tuple[Binding, str, str]]] = {}
+    covered: dict[str, list[tuple[Binding, str, str]]] = {}  # by the wildcard that would cover the name
+    for route in routes:
+        with suppress(UnreadableFieldError):
+            for ask, name, path in route_claims(draft.reader, route):
+                wildcard = f"*.{name.partition('.')[2]}"
+                overlapping = covered.get(name, ()) if name == wildcard else exact.get(wildcard, ())
+                claims = (*exact.get(name, ()), *overlapping)
+                rivals = [each for each in claims if _audience(each[0].consumer) != _audience(route.consumer)]
+                if rivals:
+                    if all(taken != path for _, _, taken in claims):
+                        problem = f"environments and previews cannot share a host name, but `{name}` is used"
+                        yield _name_held_refusal(route, ask, rivals[0][:2], problem)
+                    break
+                exact.setdefault(name, []).append((route, ask, path))
+                covered.setdefault(wildcard, []).append((route, ask, path))
+
+
+def _audience(assignment: Assignment) -> tuple[str, object]:
+    """Return the environment and any preview number. Only services that agree on both may share a name."""
+    return assignment.environment, assignment.disposable and preview_number(assignment.module)
 
 
 def _seniority(binding: Binding, record: Record, earlier: Mesh | None) -> tuple[bool, bool, str, str]:

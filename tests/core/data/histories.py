@@ -64,7 +64,7 @@ def load_commit(commit: Commit) -> Mesh:
         module = BASE["modules/postgres/module.yaml"].replace("module: postgres\n", f"module: {name}\n")
         server: dict[str, object] = {"as": f"{name}_server"}
         if name == "postgres":
-            module = module.replace(":17.6", f":{commit.major}.6")
+            module = module.replace(":17.6@sha256:00", f":{commit.major}.6@sha256:{commit.major}")
             server |= {"place": {"data": f"/srv/pg{commit.major}"}} | (
                 {"moved": ["data"]} if commit.server_moved else {}
             )

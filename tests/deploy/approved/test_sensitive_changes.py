@@ -23,7 +23,7 @@ def test_sensitive_changes_are_listed_first(world: World) -> None:
         "values: {web.name: second.example.org}\npins: {database: postgres@sparta}\n",
     )
     age = world.trusted_root().recovery.age[0]
-    world.write("assignments/sparta/gitmesh-controller.yaml", "{}\n")
+    world.write("assignments/sparta/gitmesh-controller.yaml", "grants: [host-job]\n")
     world.write("reveals.yaml", f"{{gitea@athens.internal: {age}}}\n")
     world.commit_push()
     proposed = operator(world, ADA).fetch_agenda().newest
