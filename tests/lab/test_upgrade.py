@@ -108,7 +108,8 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 def test_dry_run_installs_nothing(scene: Scene) -> None:
     result = scene.upgrade("--dry-run", 0)
     assert states(result) == [(SECOND, "outdated"), (SERVER, "outdated")]
-    assert (result["files"], result["formats"], scene.versions()) == (["mesh.yaml"], V0_3, {V0_3})
+    files = [f"assignments/{SERVER}/gitmesh-controller.yaml", "mesh.yaml"]  # the deploy job gets its grant
+    assert (result["files"], result["formats"], scene.versions()) == (files, V0_3, {V0_3})
 
 
 def test_unreachable_node_holds_back_the_controller(scene: Scene) -> None:

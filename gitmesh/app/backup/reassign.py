@@ -12,12 +12,14 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.names import matching_ids
 from gitmesh.app.status.removed_backups import UNLISTED_HINT
 from gitmesh.app.workspace.arguments import require_assignment
+from gitmesh.app.workspace.bundled_jobs import gets_host_job_grant
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.repo.git.log import content_before_deletion
-from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.repo.yaml.edit import add, drop, put
 from gitmesh.report.backups import RemovedApplication, backups_of, removed_applications
 from gitmesh.report.status import MeshStatus
 
@@ -76,6 +78,9 @@ def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) 
         blob = put(blob, ["as"], removed.identity)
         for key in _PAST_REQUESTS:
             blob = drop(blob, [key])
+        definition = checkout.mesh.modules.get(service.source_module) if service else None
+        if definition and gets_host_job_grant(checkout, definition):  # the file may predate that grant
+            blob = add(blob, "grants", HOST_JOB)
     return {path: blob}
 
 

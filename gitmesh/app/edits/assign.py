@@ -146,6 +146,7 @@ def draft_assignment(
     for grant in options.grants:
         check_grant(module, grant)
         draft.add("grants", grant)
+    draft.grant_bundled_jobs(module)
     fresh_notes = [note for name in options.fresh for note in _mark_fresh(draft, module, node, name)]
     for name in options.moved:
         _check_has_content(draft, module, name)

@@ -9,9 +9,11 @@ from msgspec import Struct
 
 from gitmesh.app.edits.save_edits import MeshEdit, edit_errors
 from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, require_module
+from gitmesh.app.workspace.bundled_jobs import gets_host_job_grant
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Module
 from gitmesh.core.resolve.choose import follows_choose
+from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_below_headings, put_in_block
@@ -104,6 +106,11 @@ class AssignmentDraft(Struct):
     def add(self, key: str, item: str) -> None:
         """Add `item` to the list at `key` unless it is already listed."""
         self._edit([key], lambda blob: add(blob, key, item))
+
+    def grant_bundled_jobs(self, module: Module) -> None:
+        """Grant the module's host jobs if gitmesh bundles them. Other jobs need the operator's decision."""
+        if gets_host_job_grant(self.checkout, module):
+            self.add("grants", HOST_JOB)
 
     def remove(self, key: str, item: str) -> None:
         """Remove `item` from the list at `key` if it is listed."""

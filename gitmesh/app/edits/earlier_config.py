@@ -15,12 +15,14 @@ from gitmesh.app.edits.image_edits import earlier_pins, put_images
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Mesh
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.plan.shared_files import changed_modules
+from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.repo.load.catalogues import FILE as PINS
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.repo.yaml.edit import add, drop, put
 from gitmesh.repo.yaml.strict import strictly_equal
 
 _Keys = tuple[str, ...]
@@ -189,6 +191,8 @@ def _earlier_assignment(current: Checkout, earlier: Checkout, service: Assignmen
         draft = AssignmentDraft.of(current, service.module, service.node)
         path, new = draft.path, draft.blob
         old = AssignmentDraft.of(earlier, service.module, service.node).blob
+    if HOST_JOB in service.grants and not is_strict(earlier.mesh.gitmesh):  # the jobs ran without a grant
+        old = add(old, "grants", HOST_JOB)
     entries: set[_Keys] = {(key,) for key in _ASSIGNMENT_KEYS}
     for section in _ASSIGNMENT_MAPS:
         for blob in (new, old):

@@ -11,12 +11,14 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.edits.assign import AssignOptions, AssignPrompter, assign_module
+from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.catalogues import CatalogueChange, evaluate_change
 from gitmesh.app.edits.save_edits import Changes, MeshEdit, edit_errors, file_actions
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
 from gitmesh.app.images.newest import look_up_newest
 from gitmesh.app.images.updates import ImageLookups, look_up_images, updated_definitions
 from gitmesh.app.log import warn
+from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import (
     has_been_used,
@@ -129,6 +131,9 @@ def copy_spreads(checkout: Checkout, name: str, on_progress: Callable[[str], Non
             changes |= copied.changes
             for each in checkout.with_files(changes).assignments_of(module):
                 copied.check_architecture(checkout.mesh.nodes[each.node])
+        draft = AssignmentDraft(checkout.with_files(changes), spread, blob)
+        draft.grant_bundled_jobs(require_module(draft.checkout.mesh, module))
+        changes[spread] = draft.blob
     return changes
 
 

@@ -13,6 +13,7 @@ from gitmesh.app.keys.next_root import with_roles
 from gitmesh.app.keys.role_edits import replace_controller_key
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.preflight import GIT_HOME, FirstMachine
+from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import shipped_files
 from gitmesh.core.model.backup import CREDENTIAL
@@ -41,6 +42,7 @@ def take_seat(checkout: Checkout, seat: str, node: str) -> AssignmentDraft:
         checkout = checkout.with_files(shipped_files(checkout, module))
     draft = AssignmentDraft.of(checkout, module, node)
     draft.add("holds", seat)
+    draft.grant_bundled_jobs(require_module(checkout.mesh, module))
     return draft
 
 

@@ -18,11 +18,14 @@ from gitmesh.app.publish.publisher import MeshChange, require_separable
 from gitmesh.app.status.query import status_errors
 from gitmesh.app.upgrade.nodes import InspectedNode, NodeHealth, Readiness, fetch_health, inspect_node
 from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.bundled_jobs import has_bundled_host_jobs
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
 from gitmesh.core.model.ids import node_of
-from gitmesh.repo.yaml.edit import put
+from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.resolve.grants import HOST_JOB, host_jobs, lacking_host_job_grant
+from gitmesh.repo.yaml.edit import add, put
 from gitmesh.report.safe import safe
 
 COMMIT_TITLE = f"Upgrade gitmesh to {__version__}"
@@ -31,12 +34,16 @@ _CENTRAL_SEATS = ("mesh-vault", "mesh-git", "mesh-controller")
 
 
 class UpgradePlan(Struct, frozen=True):
-    """The `nodes` in upgrade order, and the `files` to commit once all of them are ready."""
+    """The `nodes` in upgrade order, and the `files` to commit once all of them are ready.
+
+    `refusals` are what the new format would refuse. Nothing is committed until they are fixed.
+    """
 
     checkout: Checkout
     nodes: list[InspectedNode]
     is_whole_mesh: bool
     files: list[str]
+    refusals: tuple[Refusal, ...] = ()
 
     @property
     def has_changes(self) -> bool:
@@ -68,9 +75,9 @@ def plan_upgrade(
     if base is None:
         clone.fetch()
     checkout = open_main(clone, base.commit if base else "origin/main")
-    files = []
+    files, refusals = [], tuple[Refusal, ...]()
     if not names:
-        changes = release_changes(checkout)
+        changes, refusals = release_changes(checkout)
         if base:  # refuse uncommitted edits before any node changes
             require_separable(base, MeshChange(COMMIT_TITLE, changes))
         files = sorted({*changes, *(base.unfinished.paths if base else ())})
@@ -90,17 +97,25 @@ def plan_upgrade(
         for each in health.conditions:
             if each.severity.needs_attention:
                 warn(safe(f"warning: existing problem: {each.subject} {each.message}"))
-    return UpgradePlan(checkout, nodes, not names, files)
+    return UpgradePlan(checkout, nodes, not names, files, refusals)
 
 
 def update_for_upgrade(clone: OperatorClone) -> Base:
     """Update main, keeping the unpushed commit of an earlier upgrade."""
 
     def selects_version(change: CommittedChange) -> bool:
-        others = [path for path in change.paths if not pins_version(path)]
+        others = {path for path in change.paths if not pins_version(path)}
+        if "mesh.yaml" in others:
+            others -= {path for path in others if _only_grants_host_jobs(change, path)}
         return bool(change.paths) and all(change.edits_only(path, ["gitmesh"]) for path in others)
 
     return update_main(clone, selects_version)
+
+
+def _only_grants_host_jobs(change: CommittedChange, path: str) -> bool:
+    if path not in change.before.files or not change.edits_only(path, ["grants"]):
+        return False
+    return change.after.files.get(path) == _with_grant(change.before, path)
 
 
 def open_main(clone: OperatorClone, revision: str) -> Checkout:
@@ -114,16 +129,41 @@ def open_main(clone: OperatorClone, revision: str) -> Checkout:
     return checkout
 
 
-def release_changes(main: Checkout) -> dict[str, bytes | None]:
-    """Return the edits that select this version in mesh.yaml and CI, or raise if they could not deploy."""
-    changes: dict[str, bytes | None] = {}
+def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refusal, ...]]:
+    """Return the edits that select this version in mesh.yaml and CI, or else the refusals that prevent them.
+
+    Raises `RefusedError` if main cannot deploy in its present format either.
+    """
+    changes = _host_job_grants(main)
     if main.mesh.gitmesh != __version__:
         with edit_errors("mesh.yaml"):
             changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
     _, refusals = main.preview(changes).resolve()
-    if refusals:
+    if not refusals:
+        return changes | pinned_version_changes(main.folder, main.commit or "HEAD"), ()
+    if main.resolve()[1]:
         raise RefusedError(f"main does not resolve with gitmesh {__version__}", "gitmesh check")
-    return changes | pinned_version_changes(main.folder, main.commit or "HEAD")
+    return {}, refusals
+
+
+def _host_job_grants(main: Checkout) -> dict[str, bytes | None]:
+    """Return the assignment and spread files with `host-job`, for the jobs that are deployed or bundled."""
+    lacking = lacking_host_job_grant(main.mesh)
+    commit = main.deployed_commit() if lacking else None
+    deployed = open_mesh(main.folder, commit, like=main).mesh if commit else None
+    changes: dict[str, bytes | None] = {}
+    for each in lacking:
+        if each.at.file in changes:
+            continue
+        running = deployed.modules.get(each.module) if deployed and each.id in deployed.assignments else None
+        if (running and host_jobs(running)) or has_bundled_host_jobs(main, main.mesh.modules[each.module]):
+            changes[each.at.file] = _with_grant(main, each.at.file)
+    return changes
+
+
+def _with_grant(checkout: Checkout, path: str) -> bytes:
+    with edit_errors(path):
+        return add(checkout.files[path], "grants", HOST_JOB)
 
 
 def _upgrade_order(checkout: Checkout) -> list[str]:

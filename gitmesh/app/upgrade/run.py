@@ -61,7 +61,7 @@ def run_upgrade(plan: UpgradePlan, minutes: int, on_progress: Callable[[str], No
     checkout, formats = plan.checkout, plan.checkout.record.formats
     with status_errors(checkout.folder):
         nodes = [_upgrade_if_possible(plan, node, on_progress) for node in plan.nodes]
-        if plan.left_behind:
+        if plan.left_behind or plan.refusals:
             return UpgradeResult(UpgradeOutcome.INCOMPLETE, nodes, formats)
         if not plan.is_whole_mesh:
             return UpgradeResult(UpgradeOutcome.UPGRADED, nodes, formats)
@@ -96,7 +96,10 @@ def _publish_commit(plan: UpgradePlan, on_progress: Callable[[str], None]) -> Pu
     if unready := sorted(added | (members & outdated)):
         raise CommandError(f"{join_with_and(unready)} changed during the upgrade", "gitmesh upgrade")
 
-    if changes := release_changes(main):
+    changes, refusals = release_changes(main)
+    if refusals:
+        raise CommandError("main changed during the upgrade, and now needs fixes", "gitmesh upgrade")
+    if changes:
         on_progress(f"committing {join_with_and(sorted(changes))}")
     return publish(base, MeshChange(COMMIT_TITLE, changes))
 

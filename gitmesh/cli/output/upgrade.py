@@ -12,6 +12,8 @@ from gitmesh.app.upgrade.nodes import Readiness
 from gitmesh.app.upgrade.plan import UpgradePlan
 from gitmesh.app.upgrade.run import UpgradeOutcome, UpgradeResult
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
+from gitmesh.report.json import refused_result
+from gitmesh.report.terminal import render
 from gitmesh.report.wording import join_with_and
 
 
@@ -33,6 +35,10 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
         for obstacle in node.obstacles:
             for line in (*obstacle.problem.splitlines(), f"try: {obstacle.fix}"):
                 yield f"    {line}"
+    if plan.refusals:
+        yield ""
+        effect = "the mesh keeps its format"
+        yield from render(plan.refusals, plan.checkout.files, colour=False, effect=effect).splitlines()
     if plan.files:
         yield f"Once all nodes are ready, commit {join_with_and(plan.files)}."
     if "mesh.yaml" in plan.files:
@@ -48,7 +54,10 @@ def describe_result(plan: UpgradePlan, result: UpgradeResult) -> Iterator[str]:
         case UpgradeOutcome.PLANNED:
             yield "dry run: nothing was changed"
         case UpgradeOutcome.INCOMPLETE:
-            yield f"could not upgrade {join_with_and(plan.left_behind)}, so mesh.yaml and CI are unchanged"
+            cause = f"format {FORMAT_RELEASES[-1]} would refuse the mesh"
+            if plan.left_behind:
+                cause = f"could not upgrade {join_with_and(plan.left_behind)}"
+            yield f"{cause}, so mesh.yaml and CI are unchanged"
             yield "fix the problems above, then run this command again"
         case UpgradeOutcome.AWAITS_MERGE:
             yield "the nodes are upgraded; merge the pull request to finish"
@@ -90,5 +99,6 @@ def as_json(plan: UpgradePlan, result: UpgradeResult) -> dict[str, object]:
         "formats": result.formats or FIRST_RELEASE,
         "nodes": nodes,
         "files": plan.files,
+        "refusals": refused_result(plan.refusals, plan.checkout.files)["refusals"],
         "pull_request": to_builtins(result.pull_request),
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -9,12 +10,15 @@ from typing import Any
 import pytest
 
 from gitmesh import __version__
+from gitmesh.app.edits.earlier_config import with_earlier_config
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes.install import Survey
 from gitmesh.app.remote.access import Route
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import LoginRejectedError, UnreachableError
-from gitmesh.app.upgrade import nodes
+from gitmesh.app.upgrade import nodes, run
+from gitmesh.app.waiting.await_deployment import Outcome
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.host.pull.reporting import node_documents
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
@@ -129,3 +133,56 @@ def test_refusals_precede_any_installation(old: OldMesh) -> None:
     world.commit_push()
     old.upgrade("athens", "--yes", code=3)
     assert old.installed == []
+
+
+JOB = "module: tidy\njobs: {tidy: {at: daily, host: [id]}}\n"
+
+
+def test_new_format_waits_for_fixes_but_the_nodes_do_not(old: OldMesh) -> None:
+    old.world.write("modules/tidy/module.yaml", JOB)
+    old.world.write("assignments/athens/tidy.yaml", "{}\n")
+    old.world.commit_push()  # the job does not run yet, so nobody has accepted it
+    result = old.upgrade("--yes", code=1)
+    assert (result["result"], result["files"]) == ("incomplete", [])
+    assert [each["code"] for each in result["refusals"]] == ["grant-missing"]
+    assert sorted(old.installed) == sorted(NODES)
+
+
+def test_commit_grants_the_host_jobs_that_run(old: OldMesh, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = old.world
+    world.write("modules/tidy/module.yaml", JOB)
+    world.write("spreads/tidy.yaml", "module: tidy\nevery: true\n")
+    world.commit_push()
+    assert world.deploy().pushed
+    assert gitmesh("assign", "gitmesh-controller", "delphi", "--repo", world.mesh).exit_code == 0
+    world.commit_push()
+    assert not any(each.grants for each in open_mesh(world.mesh).mesh.assignments.values())
+    checked = json.loads(gitmesh("check", "--repo", world.mesh, "--format=json").stdout)
+    assert sum(each["code"] == "grant-missing" for each in checked["warnings"]) == 1
+
+    monkeypatch.setattr(run, "_deploy", lambda *_: Outcome.HEALTHY)
+    done = gitmesh("upgrade", "--yes", "--repo", world.mesh)
+    assert done.exit_code == 0, done.output
+    granted = {id_ for id_, each in open_mesh(world.mesh).mesh.assignments.items() if each.grants}
+    assert granted == {"gitmesh-controller@delphi", *(f"tidy@{each}" for each in NODES)}
+    assert world.deploy().pushed
+
+
+def test_assign_grants_only_bundled_host_jobs(world: World) -> None:
+    module = "modules/gitmesh-controller/module.yaml"
+    for node, grants in (("delphi", ("host-job",)), ("athens", ())):
+        gitmesh("assign", "gitmesh-controller", node, "--repo", world.mesh)
+        assert open_mesh(world.mesh).mesh.assignments[f"gitmesh-controller@{node}"].grants == grants
+        world.edit(module, ["jobs", "deploy", "host"], ["id"])
+
+
+def test_rollback_to_an_earlier_format_keeps_the_grant(old: OldMesh) -> None:
+    world, path = old.world, "assignments/athens/tidy.yaml"
+    world.write("modules/tidy/module.yaml", JOB)
+    world.write(path, "uses: []\n")
+    earlier = open_mesh(world.mesh)
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
+    world.edit(path, ["grants"], ["host-job"])
+    current = open_mesh(world.mesh)
+    restored = with_earlier_config(current, earlier, current.mesh.assignments["tidy@athens"])
+    assert restored.mesh.assignments["tidy@athens"].grants == ("host-job",)

@@ -1,0 +1,33 @@
+"""Recognise the host jobs of bundled modules, which commands grant without being asked."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.catalogue.bundled import module_path, release_files, releases
+from gitmesh.core.model.format_versions import is_strict
+from gitmesh.core.model.mesh import Json, Module
+from gitmesh.core.resolve.grants import host_jobs
+from gitmesh.repo.yaml.document import read
+
+
+def has_bundled_host_jobs(checkout: Checkout, module: Module) -> bool:
+    """Return whether the module has host jobs, and all of them run the commands that gitmesh bundles."""
+    main, jobs = module_path(module.source_name), host_jobs(module)
+    if not jobs or module.at.file != main:
+        return False
+    commands = _host_commands(checkout.files, main)
+    if commands.keys() != {each.name for each in jobs}:  # another file adds a job
+        return False
+    return any(commands == _host_commands(release_files(each), main) for each in reversed(releases()))
+
+
+def gets_host_job_grant(checkout: Checkout, module: Module) -> bool:
+    """Return whether a command that assigns the module adds `host-job`, which older releases refuse."""
+    return is_strict(checkout.mesh.gitmesh) and has_bundled_host_jobs(checkout, module)
+
+
+def _host_commands(files: Mapping[str, bytes], main: str) -> dict[str, Json]:
+    jobs = (read(main, files[main])[0].get("jobs") or {}) if main in files else {}
+    return {name: each["host"] for name, each in jobs.items() if "host" in each}
