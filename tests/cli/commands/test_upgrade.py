@@ -67,6 +67,7 @@ def old(world: World, monkeypatch: pytest.MonkeyPatch) -> OldMesh:
     monkeypatch.setattr(nodes, "route_in", lambda _, name: Route(name))
     monkeypatch.setattr(nodes, "machine_obstacles", lambda _: ())
     monkeypatch.setattr(nodes, "_upgrade_steps", mesh.install)
+    monkeypatch.setattr(run, "_deploy", lambda *_: Outcome.HEALTHY)  # it would wake the nodes over SSH
     monkeypatch.setattr(nodes, "_SETTLE_SECONDS", 0)
     monkeypatch.setattr(Survey, "of", mesh.survey)
     monkeypatch.setattr("time.time", lambda: float(world.now))
@@ -148,7 +149,7 @@ def test_new_format_waits_for_fixes_but_the_nodes_do_not(old: OldMesh) -> None:
     assert sorted(old.installed) == sorted(NODES)
 
 
-def test_commit_grants_the_host_jobs_that_run(old: OldMesh, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commit_grants_the_host_jobs_that_run(old: OldMesh) -> None:
     world = old.world
     world.write("modules/tidy/module.yaml", JOB)
     world.write("spreads/tidy.yaml", "module: tidy\nevery: true\n")
@@ -160,7 +161,6 @@ def test_commit_grants_the_host_jobs_that_run(old: OldMesh, monkeypatch: pytest.
     checked = json.loads(gitmesh("check", "--repo", world.mesh, "--format=json").stdout)
     assert sum(each["code"] == "grant-missing" for each in checked["warnings"]) == 1
 
-    monkeypatch.setattr(run, "_deploy", lambda *_: Outcome.HEALTHY)
     done = gitmesh("upgrade", "--yes", "--repo", world.mesh)
     assert done.exit_code == 0, done.output
     granted = {id_ for id_, each in open_mesh(world.mesh).mesh.assignments.items() if each.grants}
