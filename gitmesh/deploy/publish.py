@@ -37,7 +37,8 @@ from gitmesh.repo.git.transport import (
     remote_refs,
     up_to_date_refs,
 )
-from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF, node_ref, shard_ref
+from gitmesh.trust.document_bytes import unverified_document
+from gitmesh.trust.documents import FRESH_REF, MOVED_REF, WHOLE_REF, Approval, node_ref, shard_ref
 
 LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
 """Cache refs for the newest deploy and main seen locally, which a backup of origin would lack."""
@@ -124,6 +125,12 @@ def split_by_reader_ref(files: Mapping[str, bytes]) -> dict[str, Mapping[str, by
         for ref, content in refs.items()
         if not ref.startswith(node_ref("")) or "slice.json" in content
     }
+
+
+def deploy_message(seq: int, files: Mapping[str, bytes], *trailers: str) -> str:
+    """Return the commit message for a deploy's `files`, which names the approved commit of main."""
+    source = unverified_document(Approval, files["approval.json"]).source.commit
+    return "\n".join((f"deploy {seq}", "", f"Source: {source}", *trailers))
 
 
 def publish(

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.record import EMPTY
 from gitmesh.deploy.audit import base_of_premature_deploy
-from gitmesh.deploy.publish import LAST_MAIN, LAST_WHOLE, branch_refs, publish
+from gitmesh.deploy.publish import LAST_MAIN, LAST_WHOLE, branch_refs, deploy_message, publish
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.replay import (
     commits_from_first_deployed,
@@ -68,7 +68,7 @@ def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]
         branch,
         refs=refs,
         files=files,
-        message=f"deploy {seq}",
+        message=deploy_message(seq, files),
         now=origin.now,
         access=origin.access,
     )

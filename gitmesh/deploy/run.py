@@ -34,7 +34,7 @@ from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, announced_formats,
 from gitmesh.deploy.incremental import update_deploy_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import ApprovalQueue, build_approval, fetch_pending, same_content
-from gitmesh.deploy.publish import branch_refs, publish
+from gitmesh.deploy.publish import branch_refs, deploy_message, publish
 from gitmesh.deploy.rebuild_approval import (
     ApprovalBase,
     ApprovalMismatchError,
@@ -503,7 +503,7 @@ class Controller(Struct, frozen=True):
             branch,
             refs=refs,
             files=files,
-            message=f"deploy {seq}\n\n{CI_TRAILER}" if self.role == CI else f"deploy {seq}",
+            message=deploy_message(seq, files, *([CI_TRAILER] if self.role == CI else [])),
             now=self.now,
             access=self.access,
         )

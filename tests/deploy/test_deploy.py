@@ -249,6 +249,8 @@ def test_deploy_branch_is_append_only(world: World) -> None:
     for _ in range(5):
         world.deploy(world.pass_time(DAY))
     assert commit_subjects(world) == [f"deploy {seq}" for seq in range(5, 0, -1)]
+    sources = git(world.bare, "log", "--format=%(trailers:key=Source,valueonly)", BRANCH).split()
+    assert sources == [git(world.bare, "rev-parse", "main")] * 5
 
 
 def test_truncated_deploy_branch_is_continued(world: World) -> None:
