@@ -11,20 +11,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.format_versions import FIRST_RELEASE
-from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.seats import assign_seats, awaits_root
+from gitmesh.core.resolve.seats import awaits_root
+from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves
 from gitmesh.deploy.content import approved_slice, bound_files
 from gitmesh.deploy.irreversible import describe_readmission, readmission_hint, readmitted_nodes
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import outdated_nodes
 from gitmesh.deploy.revocations import is_new_vault_revoked
-from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.lazy_files import entries_of
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
-from gitmesh.repo.yaml import document
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.succession import PENDING_ROOT_PATH, read_pending_root
@@ -51,10 +49,7 @@ def find_blocker(state: RemoteState) -> Blocker | None:
     return (
         Blocker(unsigned, SIGN_ROOT_COMMAND)
         if unsigned
-        else _readmission_blocker(state)
-        or _lost_vault_blocker(state)
-        or _retirement_blocker(state)
-        or _role_move_blocker(state)
+        else _readmission_blocker(state) or _lost_vault_blocker(state) or _commit_blocker(state)
     )
 
 
@@ -167,49 +162,18 @@ def _readmission_blocker(state: RemoteState) -> Blocker | None:
     return None
 
 
-def _retirement_blocker(state: RemoteState) -> Blocker | None:
-    """Return a blocker if a revoked node becomes retired, which would end the warnings about its secrets."""
-    for name, node in sorted(state.mesh.nodes.items()):
-        if not node.retired:
-            continue
-        path = node.at.file
-        before, _ = document.read(path, _deployed_file(state, path))
-        if isinstance(before, dict) and before.get("state") == "revoked":
-            message = f"retiring {name} would hide its exposed secrets; keep `state: revoked` in {path}"
-            return Blocker(message, f"gitmesh node revoke {name}", refused=True)
-    return None
-
-
-def _role_move_blocker(state: RemoteState) -> Blocker | None:
-    """Return a blocker if git or the controller leaves a node as planned, but without a new trust root.
-
-    Git can join the running controller, because no key changes then.
-    """
-    held = {
-        seat: node_of(id_) for seat, id_ in state.record.holders.items() if id_ in state.record.assignments
-    }
-    for seat in ("mesh-controller", "mesh-git"):
-        old = state.mesh.nodes.get(held.get(seat, ""))
-        if old is None or not (old.retired or (old.successor and old.is_member)):
-            continue
-        new = node_of(assign_seats(state.mesh)[0].get(seat, ""))
-        if new in ("", old.name, held.get("mesh-controller")):
-            continue
-        if _deployed_file(state, f"trust/{state.trusted.root.version}.root.json"):
-            message = f"`{seat}` can move to {new} only under a new trust root"
-            if pending_root_in(state):
-                return Blocker(message, SIGN_ROOT_COMMAND)
-            command = f"gitmesh node remove {old.name} --to {new}"
-            return Blocker(f"{message}; revert that change", command, refused=True)
-    return None
-
-
-def _deployed_file(state: RemoteState, path: str) -> bytes:
-    """Return a file of the deployed commit of main. A missing file is empty."""
+def _commit_blocker(state: RemoteState) -> Blocker | None:
+    """Return a blocker if main may not follow the deployed commit, as `check` also reports."""
     if state.head is None:
-        return b""
-    (blob,) = files_at(state.cache, [f"{state.head.approval.source.commit}:{path}"])
-    return blob or b""
+        return None
+    deployed, version = state.head.approval.source.commit, state.trusted.root.version
+    for each in hidden_revocations(state.cache, deployed, state.mesh):
+        return Blocker(each.message, each.answers[0].command or "", refused=True)
+    for each in unsigned_role_moves(state.cache, deployed, state.mesh, state.record, version):
+        if pending_root_in(state):
+            return Blocker(each.message, SIGN_ROOT_COMMAND)
+        return Blocker(f"{each.message}; revert that change", each.answers[0].command or "", refused=True)
+    return None
 
 
 def _lost_vault_blocker(state: RemoteState) -> Blocker | None:

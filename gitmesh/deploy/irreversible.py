@@ -13,7 +13,9 @@ from itertools import chain, count
 from pathlib import Path
 
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
+from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves
 from gitmesh.repo.git.history import files_at, removed_files
 from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.transport import DamagedRepoError
@@ -28,18 +30,25 @@ _REVOKED = b'"revoked"'
 
 
 def find_reversals(
-    clone: Path, deployed: str, tip: str | None, mesh: Mesh, files: Mapping[str, bytes]
+    clone: Path, deployed: str, tip: str | None, mesh: Mesh, files: Mapping[str, bytes], *, record: Record
 ) -> tuple[Refusal, ...]:
-    """Return refusals for the trust roots and revocations that `files` undo, as of the last fetch.
+    """Return refusals for the trust roots and revocations that `files` undo or evade, as of the last fetch.
 
     `files` are based on the commit `tip` (default: `deployed`). Only descendants of `deployed` are checked.
     """
     if not _descends(clone, tip or deployed, deployed):
         return ()
     try:
-        return _reversal_refusals(clone, deployed, tip or deployed, mesh, files)
+        refusals = [
+            *_reversal_refusals(clone, deployed, tip or deployed, mesh, files),
+            *_replaced_root_refusals(clone, deployed, files),
+            *hidden_revocations(clone, deployed, mesh),
+        ]
+        if PENDING_ROOT_PATH not in files:  # otherwise the move only waits for signatures
+            refusals += unsigned_role_moves(clone, deployed, mesh, record, first_missing_root(files)[0] - 1)
     except DamagedRepoError:
         return ()  # if the history is unreadable, leave the check to the controller
+    return tuple(refusals)
 
 
 def _descends(clone: Path, tip: str, commit: str) -> bool:
@@ -113,6 +122,28 @@ def _removed_root_refusals(
             f"trust root {version} was removed, but a trust root can only be undone by adding the next one",
             path,
         )
+
+
+def _replaced_root_refusals(clone: Path, deployed: str, files: Mapping[str, bytes]) -> Iterator[Refusal]:
+    """Yield a refusal if `files` have another trust root under a deployed version, as after a bad merge.
+
+    Another first root is a recreated mesh, which `deploy --restored` accepts.
+    """
+    paths = [f"trust/{version}.root.json" for version in range(1, first_missing_root(files)[0])]
+    if len(paths) < 2:
+        return
+    blobs = files_at(clone, [f"{deployed}:{path}" for path in paths])
+    before = {path: blob for path, blob in zip(paths, blobs, strict=True) if blob}
+    if all(files[path] == blob for path, blob in before.items()):
+        return
+    with suppress(VerificationError):
+        pairs = zip(paths, root_chain(before), root_chain(files), strict=False)
+        path = next((path for path, old, new in pairs if old.digest != new.digest), paths[0])
+        if path != paths[0]:
+            message = "this trust root differs from the deployed one, so nodes would reject it"
+            restore = f"git restore --source={deployed[:12]} -- trust"
+            fix = Fix("restore the trust roots, then repeat your `gitmesh trust` command", restore)
+            yield Refusal(Code.ROOT_BAD, path, message, At(path), answers=(fix,))
 
 
 # --- keys ------------------------------------------------------------------------------------------------

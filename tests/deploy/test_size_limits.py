@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from gitmesh.deploy.oversized import describe_oversized
 from gitmesh.deploy.run import RENEW_AFTER
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.errors import VerificationError
+from tests.cli.mesh_setup import gitmesh
 from tests.world import World
 
 pytestmark = pytest.mark.integration
@@ -52,6 +54,23 @@ def test_a_node_reads_with_the_same_limit(
     monkeypatch.setattr(size_limits, limit, len(deployed.deployed()["nodes/athens/declaration.json"]) - 1)
     with pytest.raises((VerificationError, RepoError), match=str(getattr(size_limits, limit))):
         deployed.pull("athens")
+
+
+@pytest.mark.parametrize(("images", "fits"), [(14, True), (24, False)])
+def test_check_and_plan_refuse_what_is_too_large_to_deploy(deployed: World, images: int, fits: bool) -> None:
+    entries = ", ".join(f"/srv/{number}.png: {{from: {number}.png}}" for number in range(images))
+    container = f"{{image: 'registry.example.org/site:1@sha256:{'0' * 64}', files: {{{entries}}}}}"
+    deployed.write("modules/site/module.yaml", f"module: site\ncontainers:\n  site: {container}\n")
+    for number in range(images):
+        deployed.write(f"modules/site/{number}.png", "x" * (200_000 + number))
+    deployed.write("assignments/athens/site.yaml", "")
+    for command in ("check", "plan"):
+        result = json.loads(gitmesh(command, "--repo", deployed.mesh, "--format", "json").stdout)
+        refusals = result.get("refusals", [])
+        assert [each["code"] for each in refusals] == ([] if fits else ["file-too-large"])
+        assert fits or "modules/site/23.png" in refusals[0]["message"]
+    deployed.commit_push()
+    assert (deployed.deploy().held is None) == fits
 
 
 def test_signed_documents_are_checked_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

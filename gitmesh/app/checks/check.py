@@ -16,6 +16,7 @@ from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.deploy.size_estimate import may_be_oversized
 from gitmesh.report.safe import safe
 
 
@@ -41,6 +42,10 @@ def check_checkout(checkout: Checkout) -> CheckedMesh:
     """Resolve a checkout, and add the fixes that git history suggests to its refusals."""
     resolution, refusals = checkout.resolve()
     refusals = refusals or irreversible_refusals(checkout, merged=bool(checkout.on_branch))
+    if not refusals and may_be_oversized(resolution, checkout.files):
+        from gitmesh.deploy.oversized import size_refusals  # imported late: it loads the builders
+
+        refusals = size_refusals(resolution, checkout.files)
     return CheckedMesh(checkout, resolution, refusals and with_history(checkout, refusals))
 
 

@@ -236,7 +236,8 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
     from gitmesh.deploy.irreversible import find_reversals  # imported late: it loads the signature code
 
     tip = None if merged else checkout.commit or "HEAD"
-    return find_reversals(checkout.folder, deployed, tip, checkout.mesh, checkout.files)
+    folder, mesh = checkout.folder, checkout.mesh
+    return find_reversals(folder, deployed, tip, mesh, checkout.files, record=checkout.record)
 
 
 def gitignore_warnings(checkout: Checkout) -> Iterator[Refusal]:

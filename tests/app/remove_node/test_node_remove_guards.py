@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.next_root import RootEdit, RootSigning, change_root
 from gitmesh.app.nodes.retirement import retire_node
@@ -56,6 +57,10 @@ def world(tmp_path: Path) -> World:
     return world
 
 
+def refused_by_check(world: World) -> list[str]:
+    return [each.code for each in check_checkout(open_mesh(world.mesh).fetched()).refusals]
+
+
 def deploys(world: World) -> bool:
     commit = world.commit_push()
     assert not world.deploy(world.pass_time(1)).refusals
@@ -93,9 +98,9 @@ def test_successor_takes_the_controller_only_under_a_new_trust_root(world: World
     draft = take_seat(checkout, CONTROLLER, NEW)
     draft.add("fresh", "home")
     write_mesh(checkout, draft.after())
-    assert not deploys(world)
+    assert refused_by_check(world) == ["seat-break-glass"] and not deploys(world)
     write_roles(world)
-    assert deploys(world)
+    assert not refused_by_check(world) and deploys(world)
 
 
 def test_revoked_node_cannot_become_retired(world: World) -> None:
@@ -103,7 +108,7 @@ def test_revoked_node_cannot_become_retired(world: World) -> None:
     assert deploys(world)
     world.edit("nodes/athens.yaml", ["state"], "retired")
     world.edit(f"nodes/{NEW}.yaml", ["state"], "revoked")  # a change to deploy
-    assert not deploys(world)
+    assert refused_by_check(world) == ["key-held"] and not deploys(world)
 
 
 def test_revoked_successor_is_not_contacted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
