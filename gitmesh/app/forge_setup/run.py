@@ -92,7 +92,9 @@ def set_up_forge(repo: Path | None, options: SetupOptions, on_progress: Callable
         mailbox = f"{origin.name}-mailbox"
     normalise_url(f"{url}/{mailbox}")
     with scratch_repo() as cache:
-        access = Access(("-o", "StrictHostKeyChecking=accept-new"), helpers=checkout.folder)
+        access = Access(
+            ("-o", "StrictHostKeyChecking=accept-new"), helpers=checkout.folder, clone=checkout.folder
+        )
         clone, history = OperatorClone(checkout.folder), History(cache, access)
         setup = _Setup(
             options,

@@ -109,9 +109,10 @@ class GitHostMove:
 
     @contextmanager
     def _history(self) -> Iterator[History]:
+        folder = self.machine.folder
         with scratch_repo() as cache:
             yield History(
-                cache, Access(("-o", "StrictHostKeyChecking=accept-new"), helpers=self.machine.folder)
+                cache, Access(("-o", "StrictHostKeyChecking=accept-new"), helpers=folder, clone=folder)
             )
 
     def _run(self, *steps: ShellStep) -> None:

@@ -32,9 +32,12 @@ def using_ssh_options(by_url: Mapping[str, tuple[str, ...]]) -> Iterator[None]:
 
 
 def operator_access(folder: Path, credentials: Path | None) -> Access:
-    """Return git access that uses the `credentials` file and the credential helpers of `folder`."""
+    """Return git access with the `credentials` file, and `folder`'s credential helpers and SSH command."""
     return Access(
-        credentials=credentials and credentials.absolute(), helpers=folder, ssh_by_url=_SSH_OPTIONS.get({})
+        credentials=credentials and credentials.absolute(),
+        helpers=folder,
+        ssh_by_url=_SSH_OPTIONS.get({}),
+        clone=folder,
     )
 
 

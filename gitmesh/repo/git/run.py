@@ -141,6 +141,8 @@ class Access(Struct, frozen=True):
     config: Path | None = None
     ssh_by_url: Mapping[str, tuple[str, ...]] = {}
     """Options that replace `ssh` for remotes that need another key."""
+    clone: Path | None = None
+    """An operator's clone. The SSH command that git uses there replaces `ssh`."""
 
     def ssh_for(self, url: str) -> tuple[str, ...]:
         return self.ssh_by_url.get(url, self.ssh)
@@ -269,7 +271,7 @@ def _config_arguments(url: str, access: Access) -> list[str]:
         "http.followRedirects": "false",
         "pack.threads": "1",
         "credential.helper": "",
-        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh_for(url)]),
+        "core.sshCommand": _ssh_command(url, access),
     }
     arguments = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
     if access.credentials:
@@ -281,6 +283,19 @@ def _config_arguments(url: str, access: Access) -> list[str]:
         folder = shlex.quote(str(access.helpers.absolute()))
         arguments += _credential_helper_arguments(f"env {without} git -C {folder} credential fill")
     return arguments
+
+
+def _ssh_command(url: str, access: Access) -> str:
+    """Return the shell command for SSH. An operator's settings have the same precedence as in git."""
+    options = shlex.join(["-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh_for(url)])
+    if access.clone is None or is_local(url) or url.startswith(("https://", "http://")):
+        return f"ssh {options}"
+    command = (
+        os.environ.get("GIT_SSH_COMMAND")
+        or os.fsdecode(query_git(access.clone, "config", "core.sshCommand").stdout).strip()
+        or shlex.quote(os.environ.get("GIT_SSH") or "ssh")
+    )
+    return f"{command} {options}"
 
 
 def _credential_helper_arguments(read: str) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import signal
 import socket
@@ -15,6 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from benchmarks.wire import TrafficCounter
+from gitmesh.app.workspace.origin import operator_access
 from gitmesh.repo.git.objects import MalformedCommitError, read_files, write_commit
 from gitmesh.repo.git.transport import (
     Access,
@@ -465,6 +467,24 @@ def test_fetch_and_push_over_ssh(served: Path, own: Path, tmp_path: Path) -> Non
         assert git(served, "rev-parse", "refs/gitmesh/report/athens") == new
         with pytest.raises(RemoteError, match="Permission denied"):
             fetch(own, url, [ATHENS], access=Access(ssh=server.options("stranger")))
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("setting", ["GIT_SSH_COMMAND", "core.sshCommand", "GIT_SSH"])
+def test_only_operators_use_their_ssh_command(served, own, tmp_path, monkeypatch, setting) -> None:
+    clone, script = tmp_path / "clone", tmp_path / "my ssh"
+    git(tmp_path, "init", "-q", "clone")
+    with serve(tmp_path / "sshd", {"athens": "GITMESH_NODE=athens"}) as server:
+        command = shlex.join(["ssh", *server.options("athens")])
+        script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        script.chmod(0o755)
+        if setting == "core.sshCommand":
+            git(clone, "config", setting, command)
+        else:
+            monkeypatch.setenv(setting, str(script) if setting == "GIT_SSH" else command)
+        assert fetch(own, server.url(served), [ATHENS], access=operator_access(clone, None))
+        with pytest.raises(RemoteError, match="Permission denied"):
+            fetch(own, server.url(served), [ATHENS], access=Access(server.options("stranger"), helpers=clone))
 
 
 @pytest.mark.real
