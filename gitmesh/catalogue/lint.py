@@ -19,6 +19,7 @@ from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
 from gitmesh.core.definition.variables import container_parts
+from gitmesh.core.model.container_settings import settings_of
 from gitmesh.core.model.mesh import Container, Mesh, Module
 from gitmesh.core.model.refusal import At, Refusal, relocate_refusal, sort_refusals
 from gitmesh.repo.load.commit import load
@@ -60,7 +61,7 @@ def lint(
     """Lint the definitions among the `files` of a mesh or standalone catalogue.
 
     `refused` holds refusals from reading the files, and `also` yields extra warnings. The rest of the mesh
-    only supplies the names that local modules must not hard-code.
+    supplies the names that local modules must not hard-code, and the secrets that operators set as variables.
     """
     mesh, load_refusals = load(files, unread=refused)
     refusals = [each for each in (*refused, *load_refusals) if each.at.file.startswith(DEFINITIONS)]
@@ -85,6 +86,7 @@ def lint(
     refused_at = {each.at.of_value() for each in refusals}
     warnings = [each for each in warnings if each.at not in refused_at]
     counted = [each for module in mesh.defined_modules().values() for each in _module_exemptions(module)]
+    counted += _secret_settings(mesh)
     return LintResult(sort_refusals(refusals), tuple(counted), sort_refusals(warnings))
 
 
@@ -103,6 +105,17 @@ def _module_exemptions(module: Module) -> Iterator[Exemption]:
             if part.of.env_file_reason and at not in seen:
                 seen.add(at)
                 yield Exemption("env-files", module.name, where, part.of.env_file_reason, at)
+
+
+def _secret_settings(mesh: Mesh) -> list[Exemption]:
+    """Return the settings that pass a secret in a variable. One that several services share counts once."""
+    found: dict[At, Exemption] = {}
+    for _, assignment in sorted(mesh.assignments.items()):
+        for each in settings_of(mesh, assignment) if assignment.module in mesh.modules else ():
+            if each.secret and not each.is_file:
+                module, reason = assignment.source_module, "an operator passes this secret as a variable"
+                found[each.at] = Exemption("env-files", module, each.key.text, reason, each.at)
+    return list(found.values())
 
 
 def _containers_and_jobs(module: Module) -> Iterator[tuple[str, Container]]:

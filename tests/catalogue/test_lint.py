@@ -177,6 +177,24 @@ def test_inherited_conditional_env_file_is_counted_once(tmp_path: Path) -> None:
     assert "env-files: 1\n" in listed
 
 
+@pytest.mark.rule("A5")
+def test_secrets_that_operators_set_as_variables_are_counted_once(tmp_path: Path) -> None:
+    files = module() | {
+        "values/app.yaml": "mesh: {env.SHARED: {secret: a}, env.PLAIN: x, env.KEY_FILE: {secret: b}}\n",
+        "assignments/athens/app.yaml": "values: {env.OWN: {secret: c}}\n",
+        "assignments/sparta/app.yaml": "",
+        "nodes/athens.yaml": "address: 10.7.0.1\n",
+        "nodes/sparta.yaml": "address: 10.7.0.2\n",
+    }
+    result = json.loads(run(write_files(tmp_path, files), "--format", "json").stdout)
+    SCHEMA.validate(result)
+    assert result["counts"]["env-files"]["count"] == 2
+    assert {(each["what"], each["at"]["file"]) for each in result["counted"]} == {
+        ("env.OWN", "assignments/athens/app.yaml"),
+        ("env.SHARED", "values/app.yaml"),
+    }
+
+
 def test_a_ratchet_and_its_flag_are_accepted_and_have_no_effect(tmp_path: Path) -> None:
     write_files(tmp_path, module(LISTED) | {RATCHET: "exceptions: 1\n"})
     assert lint_refusals(tmp_path, "--update-ratchet", code=0) == []
