@@ -9,3 +9,9 @@ repos:
         language: system
         always_run: true
         pass_filenames: false
+      - id: gitmesh-catalogue-lint
+        name: gitmesh catalogue lint
+        entry: gitmesh catalogue lint --staged
+        language: system
+        always_run: true
+        pass_filenames: false

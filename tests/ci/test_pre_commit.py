@@ -91,6 +91,16 @@ def test_invalid_commit_is_refused_with_its_location(mesh: Path) -> None:
     assert "refused[key-unknown]" in output and GITEA in output
 
 
+def test_a_hard_coded_domain_is_refused(mesh: Path) -> None:
+    container = (
+        f"{{image: 'registry.example.org/app:1@sha256:{'0' * 64}', env: {{URL: 'https://a.example.org'}}}}"
+    )
+    (mesh / "modules/app").mkdir()
+    (mesh / "modules/app/module.yaml").write_text(f"module: app\ncontainers:\n  app: {container}\n")
+    git(mesh, "add", "-A")
+    assert "refused[name-written-out]" in commit_refused(mesh)
+
+
 @pytest.mark.rule("F5")
 def test_a_commit_that_only_removes_is_checked(mesh: Path) -> None:
     git(mesh, "rm", "-q", "assignments/delphi/gitmesh-vault.yaml")
