@@ -176,6 +176,9 @@ def _measure_deploys(
         mesh.push()
         return _measure(mesh, "deploy", "--root", str(mesh.root(HUB)))
 
+    # After a large deploy, the next one repacks the controller's cache. A slow warm-up would be the result.
+    for mesh in meshes.values():
+        run(mesh)
     return measure_alternating(meshes, run, runs)
 
 
