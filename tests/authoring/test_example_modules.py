@@ -1,8 +1,7 @@
-"""The module examples in the manual resolve, as do five modules for real applications."""
+"""The module examples in the manual resolve, as do four modules for real applications."""
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from tests.real import PROJECT
+from tests.authoring.guide import documented_examples
 from tests.test_template import refusals_of, template
 
 PAGES = ["tutorial/first-module.md", "how-to/write-modules.md"]
@@ -23,15 +22,10 @@ APPLICATIONS = sorted(each.name for each in HERE.iterdir() if (each / "modules")
 
 @pytest.mark.parametrize("page", PAGES)
 def test_documented_examples_resolve(page: str) -> None:
-    """Adjacent YAML blocks form one example, and each block's first line names its file."""
-    text = (PROJECT / "docs" / page).read_text()
-    examples = re.findall(r"(?s)(?:```yaml\n.*?```\n+)+", text)
+    examples = documented_examples(page)
     assert examples
-    for example in examples:
-        blocks = re.findall(r"(?s)```yaml\n# (\S+)\n(.*?)```", example)
-        assert len(blocks) == example.count("```yaml")
-        files = {"assignments/athens/notes.yaml": b""} | {name: body.encode() for name, body in blocks}
-        assert refusals_of(template() | files) == (), example
+    for files in examples:
+        assert refusals_of(template() | {"assignments/athens/notes.yaml": b""} | files) == (), files
 
 
 def mesh_of(application: str) -> dict[str, bytes]:
@@ -43,8 +37,8 @@ def mesh_of(application: str) -> dict[str, bytes]:
     return template() | own
 
 
-def test_all_five_applications_are_found() -> None:
-    assert APPLICATIONS == ["grafana", "hedgedoc", "outline", "rabbitmq", "zammad"]
+def test_all_four_applications_are_found() -> None:
+    assert APPLICATIONS == ["grafana", "hedgedoc", "outline", "zammad"]
 
 
 @pytest.mark.parametrize("application", APPLICATIONS)

@@ -6,6 +6,7 @@ from gitmesh.catalogue import bundled, merge
 from gitmesh.catalogue.bundled import definitions, origin_of, release_files, releases, stamped, unstamped
 from gitmesh.catalogue.merge import merge_definition
 from gitmesh.repo.yaml.document import read
+from tests.real import PROJECT
 from tests.years.released import RELEASES
 
 MAIN, SCRIPT = "modules/notes/module.yaml", "modules/notes/start.sh"
@@ -97,3 +98,10 @@ def test_own_module_with_a_bundled_name_is_not_a_copy():
     main = "modules/gitea/module.yaml"
     assert origin_of({main: notes()[MAIN].replace(b"notes", b"gitea")}, main) is None
     assert release_files(origin_of(release_files(), main))[main] == release_files()[main]
+
+
+@pytest.mark.parametrize("main", ["contracts/amqp-vhost.yaml", "modules/rabbitmq/module.yaml"])
+def test_own_broker_definitions_are_not_updated(main):
+    own = {main: (PROJECT / "tests/example-mesh" / main).read_bytes()}
+    assert own[main] != release_files()[main]
+    assert not merge_definition(own, main).changes

@@ -306,7 +306,11 @@ def test_add_updates_the_contracts_of_a_released_mesh(release, registry, tmp_pat
     assert any(each.endswith("gitmesh catalogue update caddy") for each in notes)
 
 
-@pytest.mark.parametrize("release", [each for each in RELEASES if release_files(each) != release_files()])
+def has_outdated_files(release):
+    return bool(release_files(release).items() - release_files().items())
+
+
+@pytest.mark.parametrize("release", list(filter(has_outdated_files, RELEASES)))
 def test_update_keeps_the_edits_of_a_released_mesh(release, tmp_path):
     world, caddy = unpack(release, tmp_path / "released"), "modules/caddy/module.yaml"
     upgrade(world)

@@ -5,21 +5,26 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.record import Record
+from gitmesh.core.model.rotation import Phase
 from gitmesh.core.resolve.resolver import resolve
+from gitmesh.host.adapters.amqp_session import sign_in
+from gitmesh.host.adapters.base import RejectedError
 from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.providers.sign_in import sign_in_all
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.secret import Secret
-from tests.authoring.test_example_modules import mesh_of
-from tests.host.servers import ADDRESS, ADMIN, Servers, mariadb_in, rabbitmq_in
+from tests.host.servers import ADDRESS, ADMIN, Server, Servers, mariadb_in, rabbitmq_in
+from tests.template import bundled_module
 from tests.test_template import template
 
 pytestmark = pytest.mark.real
@@ -92,9 +97,66 @@ def test_template_mariadb_module_provisions_a_consumer(servers: Servers) -> None
     assert_provisions(declarations, "mariadb@sparta", "wiki@athens.database", "root")
 
 
+def with_a_broker() -> dict[str, bytes]:
+    """Return the template with the bundled RabbitMQ, and a consumer of its seat."""
+    consumer = WIKI.replace("{module: mariadb-database}", "{module: amqp-vhost, seat: mesh-broker}")
+    return (template() | bundled_module("rabbitmq")) | {
+        "modules/wiki/module.yaml": consumer.encode(),
+        "assignments/sparta/rabbitmq.yaml": b"holds: [mesh-broker]\n",
+        "assignments/athens/wiki.yaml": b"",
+    }
+
+
+@pytest.fixture
+def broker(servers: Servers) -> dict[str, Declaration]:
+    """Start RabbitMQ with the module's configuration file, and return the declarations."""
+    module = load(with_a_broker())[0].modules["rabbitmq"]
+    (file,) = module.containers["rabbitmq"].files.values()
+    settings = "".join(each if isinstance(each, str) else ADMIN for each in file.text)
+
+    def configured_rabbitmq_in(folder: Path) -> Server:
+        server, config = rabbitmq_in(folder), folder / "rabbitmq.conf"
+        config.write_text(
+            re.sub(r"load_definitions.*\n|log.file.level.*\n", "", config.read_text()) + settings
+        )
+        return server
+
+    server = servers.shared(configured_rabbitmq_in)
+    return declared(with_a_broker(), {5672: server.port, 15672: int((server.folder / "api").read_text())})
+
+
 @pytest.mark.rule("D2")
-def test_rabbitmq_module_provisions_a_consumer(servers: Servers) -> None:
-    server = servers.shared(rabbitmq_in)
-    api = int((server.folder / "api").read_text())
-    declarations = declared(mesh_of("rabbitmq"), {5672: server.port, 15672: api})
-    assert_provisions(declarations, "rabbitmq@sparta", "courier@athens.broker", "admin")
+def test_bundled_rabbitmq_provisions_and_rotates(broker: dict[str, Declaration]) -> None:
+    provider, to = "rabbitmq@sparta", "wiki@athens.database"
+    admin, before = SecretValue("a", 1, Secret(ADMIN)), PreviousProvision()
+    old, new = (
+        SecretValue("a", 1, Secret(f"GMCANARY{1:024}")),
+        SecretValue("b", 2, Secret(f"GMCANARY{2:024}")),
+    )
+    new_admin = SecretValue("b", 2, Secret(f"GMCANARY{3:024}"))
+
+    def signs_in(value: SecretValue) -> bool:
+        read = ProvisionResult()
+        sign_in_all(
+            broker["athens"], {"wiki@athens"}, Values({to: value}), confirmed={}, provision_result=read
+        )
+        return to in read.confirms and bool(read.confirms[to].authenticated)
+
+    for password, value, accepted in (
+        (admin, old, [True, False]),
+        (admin, replace(new, phase=Phase.ENSURE, beside=old), [True, True]),
+        (
+            replace(new_admin, phase=Phase.CHANGE, beside=admin),
+            replace(new, phase=Phase.MOVE, beside=old),
+            [True, True],
+        ),
+        (new_admin, replace(new, phase=Phase.RETIRE), [False, True]),
+    ):
+        applying = {f"{provider}.admin": password, to: value}
+        made = provide(broker["sparta"], {provider}, applying, before=before, to_vault=lambda *_: "")
+        assert (made.failed, made.waiting, made.not_run) == ([], [], [])
+        assert [signs_in(old), signs_in(new)] == accepted
+        before = PreviousProvision(made.confirms, made.answers, made.served)
+    port = broker["sparta"].assignments[provider].provides["amqp-vhost"].consumers[0].serves["port"]
+    with pytest.raises(RejectedError):
+        sign_in(ADDRESS, int(port), "guest", Secret("guest"), "/", limit=30)

@@ -23,12 +23,12 @@ from gitmesh.host.runtimes.base import SECRETS
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.state import SecretState, VaultState
 from gitmesh.vault.store import Store
-from tests.authoring.test_example_modules import mesh_of
 from tests.crash.fault_injection import faults
 from tests.crash.persistent_runtime import PersistentRuntime
-from tests.host.providers.test_real_modules import with_a_wiki
 from tests.host.servers import ADDRESS
 from tests.host.steady_consumer import write_credential
+from tests.template import bundled_module
+from tests.test_template import template
 from tests.world import NODES, World
 
 MAX_PULLS = 200
@@ -119,7 +119,7 @@ class CrashingMesh:
         for each in ("athens/gitea", "sparta/postgres", "delphi/caddy"):
             (world.mesh / f"assignments/{each}.yaml").unlink()
         wanted = (f"modules/{module}/module.yaml", f"contracts/{self.kind.contract}.yaml")
-        for name, text in (with_a_wiki() | mesh_of("rabbitmq")).items():
+        for name, text in (template() | bundled_module("rabbitmq")).items():
             if name in wanted:
                 world.write(name, text.decode())
         placed = dict(zip(self.kind.ports, ports, strict=True))

@@ -1,1 +1,0 @@
-holds: [mesh-broker]
