@@ -54,7 +54,7 @@ _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 def outline(plan: MeshPlan, *, verbose: bool = True, free_text: bool = True) -> tuple[OutlineItem, ...]:
     """Return the risks, the changed values and the steps. Unless `verbose`, repeats are summarised."""
-    values = ValueFilter(plan, free_text=free_text)
+    values = ValueFilter.of(plan, free_text=free_text)
     risks = _section("risks", map(OutlineItem, _risk_lines(plan, values, verbose=verbose)))
     return (*risks, *_details(plan, values, verbose=verbose)) or _NO_CHANGES
 
@@ -223,7 +223,7 @@ def as_text(plan: MeshPlan, record: str, *, verbose: bool = True) -> str:
 
 def detail_lines(plan: MeshPlan, record: str, *, verbose: bool) -> list[str]:
     """Return the lines of `as_text` that follow the risks."""
-    return _lines_with_record(_details(plan, ValueFilter(plan), verbose=verbose) or _NO_CHANGES, record)
+    return _lines_with_record(_details(plan, ValueFilter.of(plan), verbose=verbose) or _NO_CHANGES, record)
 
 
 def _lines_with_record(items: Iterable[OutlineItem], record: str) -> list[str]:
@@ -233,7 +233,7 @@ def _lines_with_record(items: Iterable[OutlineItem], record: str) -> list[str]:
 
 def as_summary(plan: MeshPlan) -> str:
     """Render a short plan for an addition, without the steps that every new assignment has."""
-    lines = list(_risk_lines(plan, ValueFilter(plan), verbose=False))
+    lines = list(_risk_lines(plan, ValueFilter.of(plan), verbose=False))
     for each in (each for planned in plan.nodes.values() for each in planned):
         details = (
             _SUMMARY_TEMPLATES[step.verb].format(step.subject, why=", ".join(step.why))
@@ -330,7 +330,7 @@ def heading(plan: MeshPlan) -> str:
 
 def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> Json:
     """Return the plan as version 1 of schemas/plan.json. A commit is None for a working tree."""
-    changed, values = plan.changed, ValueFilter(plan)
+    changed, values = plan.changed, ValueFilter.of(plan)
     return {
         "v": 1,
         "result": "planned",

@@ -31,7 +31,7 @@ _MAX_VALUE_CHARS = 160
 
 def as_markdown(plan: MeshPlan, record: str, *, verbose: bool = False) -> str:
     """Return the comment. It fits into GitHub's limit, and says what it leaves out."""
-    values = ValueFilter(plan)
+    values = ValueFilter.of(plan)
     summaries = summarise_plan(plan, verbose=verbose)
     blocks = [
         f"**gitmesh plan:** {heading(plan)}\n",

@@ -56,6 +56,7 @@ _SENTENCES = {
     RiskKind.ACCESS_WIDENED: "{} will also admit {}",
     RiskKind.ENVIRONMENT_CROSSED: "{} will become available to {}",
     RiskKind.CONNECTS: "{} will be allowed to connect to {}",
+    RiskKind.OVERVIEW_TEXT: "the overview of {} will show settings, commands and files to all its readers",
     RiskKind.ISOLATION_OFF: "{} will no longer block undeclared connections",
     RiskKind.NODE_REVOKED: "{} will lose access to the mesh: services there keep running, but get no updates",
     RiskKind.NODE_PAUSED: "{} will apply no changes until {}",

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from difflib import SequenceMatcher
 from functools import cached_property, lru_cache
 
 from msgspec import Struct
 
 from gitmesh.core.plan.differences import Difference, Scope
+from gitmesh.core.plan.facts import Fact
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.core.plan.risks import PlanRisk
 
@@ -28,18 +29,27 @@ class ShownDifference(Struct, frozen=True):
 
 
 class ValueFilter:
-    """Masks credentials in a plan's free text or, unless `free_text` is set, omits that text."""
+    """Masks credentials in free text or, unless `free_text` is set, omits that text.
 
-    def __init__(self, plan: MeshPlan, *, free_text: bool = True) -> None:
-        self._plan, self._free_text = plan, free_text
+    `settings` are the operators' keys and free-text values, which modules may have inserted anywhere.
+    """
+
+    def __init__(self, settings: Collection[tuple[str, str]], *, free_text: bool = True) -> None:
+        self._settings, self._free_text = settings, free_text
+
+    @classmethod
+    def of(cls, plan: MeshPlan, *, free_text: bool = True) -> ValueFilter:
+        return cls({each for service in plan.services for each in service.texts}, free_text=free_text)
 
     @cached_property
     def _credentials(self) -> frozenset[str]:
-        """Return the operators' values whose names suggest a credential. Modules may insert them anywhere."""
         from gitmesh.report.masking import looks_secret
 
-        texts = {each for service in self._plan.services for each in service.texts}
-        return frozenset(value for name, value in texts if looks_secret(name, value))
+        return frozenset(value for name, value in self._settings if looks_secret(name, value))
+
+    def setting(self, fact: Fact) -> str:
+        difference = Difference(Scope.SERVICE, "", fact.key, None, fact.value, is_text=fact.is_text)
+        return self._mask(difference, fact.value) or ""
 
     def detail(self, risk: PlanRisk) -> str:
         if not risk.is_text:

@@ -46,7 +46,9 @@ def test_plan_summarises_many_nodes_but_lists_every_purge():
     files = dict(mesh_files(30, assignments=1, modules=1))
     edited = {path: blob.replace(b".example.org", b".example.net") for path, blob in files.items()}
     before = resolve(load(files)[0], EMPTY)
-    purges = tuple(PlanRisk(RiskKind.PURGED, f"old@n{number}.data", f"orphan o{number}") for number in range(12))
+    purges = tuple(
+        PlanRisk(RiskKind.PURGED, f"old@n{number}.data", f"orphan o{number}") for number in range(12)
+    )
     planned = plan_mesh(before, resolve(load(edited)[0], before.record))
     planned = replace(planned, risks=(*purges, *planned.risks))
     short, full = (plan.as_text(planned, "none", verbose=each) for each in (False, True))

@@ -11,7 +11,15 @@ from enum import Enum
 
 from msgspec import Struct
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, V0_4, can_read, raise_release_fix
+from gitmesh.core.model.format_versions import (
+    FIRST_RELEASE,
+    V0_2,
+    V0_3,
+    V0_4,
+    V0_5,
+    can_read,
+    raise_release_fix,
+)
 from gitmesh.core.model.refusal import At, Code, Refusal
 
 
@@ -44,6 +52,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "isolation": V0_4,
         "shared-secrets": V0_4,
         "previews": V0_4,
+        "overview": V0_5,
     },
     KeyScope.NODE: {
         "wireguard": V0_2,

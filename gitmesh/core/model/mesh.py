@@ -634,6 +634,7 @@ class Mesh(Struct, frozen=True):
     behind_proxy: tuple[str, ...] = ()
     """The address ranges of the reverse proxy in front of the edge."""
     check_images: bool = False
+    overview_free_text: bool = False
     isolation: Isolation = Isolation.REPORT
     notify: Mapping[str, str] = field(default_factory=dict)
     """Notification targets, by name."""

@@ -11,6 +11,7 @@ from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.plan_steps import Verb
+from gitmesh.core.model.record import Record
 from gitmesh.core.model.route import FORWARD_AUTH
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.resolve.resolver import Resolution
@@ -38,6 +39,7 @@ def forecast_availability(
     before: Mapping[str, AssignmentSpec],
     after: Mapping[str, AssignmentSpec],
     resolution: Resolution,
+    earlier: Record,
 ) -> dict[str, Forecast]:
     """Return a forecast, by ID, for each running service that stays on its node and loses a container."""
     effects: dict[str, list[_Effect]] = {}
@@ -52,7 +54,9 @@ def forecast_availability(
             effects[id_] = [(Availability.INTERRUPTED, "it is renamed")]
         elif found := list(_container_effects(plan, old, new)):
             effects[id_] = found
-            if new.moving or resolution.record.of(id_).transferring:
+            # An earlier transfer stays in the record until the next deploy, even if it has finished.
+            started = {*resolution.record.of(id_).transferring} - {*earlier.of(id_).transferring}
+            if new.moving or started:
                 found.append((Availability.INTERRUPTED, "it waits for its data"))
 
     interrupted = {id_ for id_, found in effects.items() if _worst(found).state is Availability.INTERRUPTED}

@@ -35,7 +35,7 @@ _DECLARED_BY_CONTAINER = (
 _KEYS_IN_FILES = {
     "name": "mesh", "branch": "deploy.branch", "allow-drop": "allow.drop", "first": "ports.from",
     "last": "ports.to", "reserved": "ports.reserved", "endpoint": "wireguard.endpoint",
-    "instance-of": "module",
+    "instance-of": "module", "overview-free-text": "overview.free-text",
 }  # fmt: skip
 """The keys of the files, for those fields of a mesh, node or assignment that have another name."""
 _FREE_TEXT = ("origin", "mailbox", "notify", "forge.url", "backup.url", "pause.reason")
@@ -99,9 +99,15 @@ def _service_differences(sides: ServiceSides) -> Iterator[Difference]:
     if new is None:
         return
     before: list[Fact] = []
-    after = [*requirement_facts(new), *_settings_facts(new.assignment, _DECLARED_BY_ASSIGNMENT)]
+    after = [
+        *requirement_facts(new.reader, new.bindings),
+        *_settings_facts(new.assignment, _DECLARED_BY_ASSIGNMENT),
+    ]
     if old is not None:
-        before += [*requirement_facts(old), *_settings_facts(old.assignment, _DECLARED_BY_ASSIGNMENT)]
+        before += [
+            *requirement_facts(old.reader, old.bindings),
+            *_settings_facts(old.assignment, _DECLARED_BY_ASSIGNMENT),
+        ]
     if old is None or old.spec != new.spec:
         before += _declared_facts(old.spec) if old else ()
         after += _declared_facts(new.spec)

@@ -76,6 +76,8 @@ def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str])
     if old.mesh.isolation != new.mesh.isolation:
         is_enforced = new.mesh.isolation is Isolation.ENFORCE
         yield PlanRisk(RiskKind.ISOLATION_ON if is_enforced else RiskKind.ISOLATION_OFF, new.mesh.name)
+    if new.mesh.overview_free_text and not old.mesh.overview_free_text:
+        yield PlanRisk(RiskKind.OVERVIEW_TEXT, new.mesh.name)
     for seat, holder in old.holders.items():
         if renamed_id(holder, renamed) != new.holders.get(seat):
             yield PlanRisk(RiskKind.SEAT_MOVED, seat, f"{holder} → {new.holders.get(seat, 'nobody')}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -11,8 +11,8 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json, ProviderKind, Schema
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.facts import Fact, format_json
-from gitmesh.core.plan.service_sides import ServiceSide
 from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.fields import FieldReader
 
 _PLAIN_VALUE = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
 
@@ -36,32 +36,39 @@ def is_plain_setting(key: str, schema: Schema, binding: Binding) -> bool:
     )
 
 
-def requirement_facts(side: ServiceSide) -> Iterator[Fact]:
-    """Yield each operator value, provider and parameter, wherever it was set.
-
-    Variables and limits are left out, because the declared containers show them.
-    """
-    for name, binding in side.bindings.items():
+def requirement_facts(reader: FieldReader, bindings: Mapping[str, Binding]) -> Iterator[Fact]:
+    """Yield a service's operator values, providers and parameters, but not its variables and limits."""
+    for name, binding in bindings.items():
         requirement = binding.requirement
         if requirement.kind is ProviderKind.OPERATOR and requirement.schema is not None:
             yield _value_fact(name, binding.fields.get("value"), requirement.schema, binding)
         elif requirement.kind is ProviderKind.MODULE and binding.contract.name != "secret":
-            yield Fact("settings", "", f"provider of {name}", binding.by, is_text=False)
-            for ask, value in chosen_asks(side, binding).items():
+            yield Fact("providers", "", f"provider of {name}", binding.by, is_text=False)
+            for ask, value in chosen_asks(reader, binding).items():
                 parameter = binding.contract.asks[ask]
                 fact = _value_fact(f"{name}.{ask}", value, parameter.schema, binding)
                 yield fact if parameter.from_operator else replace(fact, part=name, key=ask)
 
 
-def chosen_asks(side: ServiceSide, binding: Binding) -> dict[str, Json]:
+def operator_facts(reader: FieldReader, bindings: Mapping[str, Binding]) -> Iterator[Fact]:
+    """Yield each value that an operator can set for a service, under its key in `values`."""
+    yield from (
+        each for each in requirement_facts(reader, bindings) if each.title == "settings" and not each.part
+    )
+    for name, binding in bindings.items():
+        if binding.requirement.kind is ProviderKind.OPERATOR and binding.requirement.schema is None:
+            text = format_json(binding.fields.get("value"))
+            is_limit = "limits" in name.split(".")[:-1]
+            yield Fact("settings", "", name, text, is_text=not (is_limit or is_plain_value(text)))
+
+
+def chosen_asks(reader: FieldReader, binding: Binding) -> dict[str, Json]:
     """Return the parameters that differ from their contract's defaults."""
-    found = {}
+    requirement, found = binding.requirement, {}
     for name, ask in binding.contract.asks.items():
-        is_written = (
-            name in binding.requirement.asks or f"{binding.requirement.name}.{name}" in side.assignment.values
-        )
+        is_written = name in requirement.asks or f"{requirement.name}.{name}" in binding.consumer.values
         if is_written or not ask.has_default:
-            value = side.reader.ask(binding, name)
+            value = reader.ask(binding, name)
             if not ask.has_default or value != ask.default:
                 found[name] = value
     return found

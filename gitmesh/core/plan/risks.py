@@ -57,6 +57,7 @@ class RiskKind(StrEnum):
     ACCESS_WIDENED = "access-widened"
     ENVIRONMENT_CROSSED = "environment-crossed"
     CONNECTS = "connects"
+    OVERVIEW_TEXT = "overview-text"
     ISOLATION_OFF = "isolation-off"
 
     NODE_REVOKED = "node-revoked"

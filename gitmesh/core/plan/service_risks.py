@@ -57,7 +57,9 @@ def _container_privileges(id_: str, container: ContainerSpec) -> Iterator[PlanRi
         if mount.kind == "device":
             yield PlanRisk(RiskKind.DEVICE, id_, mount.location)
         elif mount.kind == "access":
-            yield PlanRisk(RiskKind.HOST_READ if mount.read_only else RiskKind.HOST_WRITE, id_, mount.location)
+            yield PlanRisk(
+                RiskKind.HOST_READ if mount.read_only else RiskKind.HOST_WRITE, id_, mount.location
+            )
     for each in container.publish:
         if each.reach == "public":
             yield PlanRisk(RiskKind.PUBLIC_PORT, id_, f"{each.port}/{each.protocol}")
@@ -89,7 +91,7 @@ def _widened_access(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[Pl
         yield from (PlanRisk(RiskKind.CONNECTS, id_, each) for each in added if each != NO_OUTBOUND)
     for name in old.bindings.keys() & new.bindings.keys():
         if has_options(old.bindings[name].contract) and has_options(new.bindings[name].contract):
-            options = (chosen_asks(side, side.bindings[name]) for side in (old, new))
+            options = (chosen_asks(side.reader, side.bindings[name]) for side in (old, new))
             yield from _widened_route(id_, *options)
 
 

@@ -7,7 +7,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from gitmesh.core.model.route import has_options
-from gitmesh.core.plan.requirement_values import chosen_asks, requirement_facts
+from gitmesh.core.plan.requirement_values import chosen_asks, operator_facts
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
 
 
@@ -45,7 +45,8 @@ class ServiceSummary(Struct, frozen=True):
 
 def summarise_service(sides: ServiceSides) -> ServiceSummary:
     present = [each for each in (sides.old, sides.new) if each is not None]
-    texts = {(fact.key, fact.value) for side in present for fact in requirement_facts(side) if fact.is_text}
+    facts = (fact for side in present for fact in operator_facts(side.reader, side.bindings))
+    texts = {(each.key, each.value) for each in facts if each.is_text}
     change = _classify_change(sides)
     was = present[0].assignment.id if change is ServiceChange.MOVED else ""
     return ServiceSummary(sides.id, change, was, sites_of(present[-1]), frozenset(texts))
@@ -67,8 +68,10 @@ def sites_of(side: ServiceSide) -> tuple[PublicSite, ...]:
     for binding in side.bindings.values():
         if binding.contract.name != "route" or "name" not in binding.contract.asks:
             continue
-        options = chosen_asks(side, binding) if has_options(binding.contract) else {}
+        options = chosen_asks(side.reader, binding) if has_options(binding.contract) else {}
         names = (side.reader.ask(binding, "name"), *options.get("aliases", ()), *options.get("redirects", ()))
         url, *others = (f"https://{name}{options.get('path', '')}" for name in names)
-        sites.append(PublicSite(url, tuple(others), bool(options.get("sign-in")), tuple(options.get("allow", ()))))
+        sites.append(
+            PublicSite(url, tuple(others), bool(options.get("sign-in")), tuple(options.get("allow", ())))
+        )
     return tuple(sites)

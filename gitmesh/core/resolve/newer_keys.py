@@ -31,6 +31,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.previews != PreviewSettings():
         at = At("mesh.yaml", ("previews",))
         yield from gate.check(KeyScope.MESH, "previews", "mesh.yaml", "the mesh uses `previews`", at)
+    if mesh.overview_free_text:
+        at = At("mesh.yaml", ("overview",))
+        yield from gate.check(KeyScope.MESH, "overview", "mesh.yaml", "the mesh uses `overview`", at)
     if mesh.check_images:
         at = At("mesh.yaml", (CHECK_IMAGES,))
         yield from gate.check(KeyScope.MESH, CHECK_IMAGES, "mesh.yaml", f"the mesh uses `{CHECK_IMAGES}`", at)

@@ -233,6 +233,7 @@ class _CommitLoader:
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
             check_images=settings.get(CHECK_IMAGES, False),
+            overview_free_text=settings.get("overview", {}).get("free-text", False),
             rollout=rollout_of(settings),
             notify=notify_of(settings),
             gitmesh=settings.get("gitmesh"),

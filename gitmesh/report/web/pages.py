@@ -1,6 +1,6 @@
 """Render a snapshot of the mesh as HTML pages with relative links.
 
-Like a published plan, the pages omit free-text values, because an operator may have put a password in one.
+The pages have more readers than the repository, so they omit free text unless mesh.yaml opts in.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from gitmesh import __version__
 from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.plan.requirement_values import operator_facts
+from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.explanation import explain_choices
 from gitmesh.report import plan, what_if
 from gitmesh.report.backups import backups_are_off, backups_of, format_size
@@ -22,6 +24,7 @@ from gitmesh.report.graph import build_graph
 from gitmesh.report.newer_images import image_notes
 from gitmesh.report.nodes import capacity_figures
 from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands
+from gitmesh.report.plan_values import ValueFilter
 from gitmesh.report.safe import safe
 from gitmesh.report.services import Service, group_by_environment, services_of
 from gitmesh.report.states import TONES
@@ -99,6 +102,10 @@ class SiteRenderer:
         self.backups = backups_of(self.status)
         self.targeted, _, self.healthy = map(set, deploy_progress(overview))
         self.requirements = explain_choices(resolution) if resolution else {}
+        self.free_text = bool(resolution and resolution.mesh.overview_free_text)
+        self._bindings: dict[str, dict[str, Binding]] = defaultdict(dict)
+        for (id_, name), binding in resolution.bindings.items() if resolution else ():
+            self._bindings[id_][name] = binding
         self.providers: dict[str, dict[str, list[str]]] = defaultdict(dict)
         self.consumers: dict[str, dict[str, list[str]]] = defaultdict(dict)
         for edge in build_graph(resolution).edges if resolution else self.status.uses:
@@ -131,6 +138,13 @@ class SiteRenderer:
 
     def render_all(self) -> dict[str, bytes]:
         return {path: self.render(path) for path in self.paths}
+
+    def settings_of(self, id_: str) -> dict[str, str]:
+        """Return the service's operator values by key, as far as the pages may show them."""
+        resolution = self.snapshot.resolution
+        facts = list(operator_facts(resolution.reader, self._bindings[id_])) if resolution else []
+        values = ValueFilter([(each.key, each.value) for each in facts], free_text=self.free_text)
+        return {each.key: values.setting(each) for each in facts}
 
     def services_named(self, ids: Iterable[str]) -> list[Service]:
         return unhealthy_first(self.services[each] for each in ids)

@@ -41,6 +41,7 @@ mesh:
   isolation: enforce
   shared-secrets: [relay]
   check-images: true
+  overview.free-text: true
   behind-proxy: [192.0.2.1]
   previews.limit: 9
   previews.memory: 256m

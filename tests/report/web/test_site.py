@@ -9,6 +9,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.overview.serve import OverviewServer
@@ -47,6 +48,7 @@ def get(server: OverviewServer, path: str = "/", host: str = "localhost:1234") -
         ("index.html", "problems", ["nodes/sparta.html", "gitmesh doctor", "gitmesh logs gitea@athens"]),
         ("index.html", "services", ['href="https://git.example.org"']),
         (GITEA, "requirements", ["postgres@sparta", "Pinned", "env.GREETING"]),
+        (GITEA, "settings", ["web.name", "git.example.org", "env.GREETING"]),
         (GITEA, "data", ["/var/lib/mesh/gitea/data", "gitea_athens at postgres@sparta"]),
         (GITEA, "backups", ["1a2b3c4d"]),
         ("services/umami@sparta.html", "diagram", ["gitea@athens", "postgres@sparta"]),
@@ -98,6 +100,16 @@ def test_pages_contain_no_secret(troubled: World, files: dict[str, bytes]) -> No
     assert len(secrets) > 5
     site = b"".join(files.values())
     assert not any(form in site for each in (*secrets, PASSWORD) for form in encoded_forms(each))
+
+
+@pytest.mark.parametrize("opts_in", [False, True])
+def test_free_text_needs_the_opt_in_and_is_still_masked(snapshot, opts_in):
+    resolution, key = snapshot.resolution, ("gitea@athens", "env.GREETING")
+    greeting = replace(resolution.bindings[key], fields={"value": "https://ada:sunshine@hello.example.org"})
+    mesh = replace(resolution.mesh, overview_free_text=opts_in)
+    resolution = replace(resolution, mesh=mesh, bindings={**resolution.bindings, key: greeting})
+    settings = section(SiteRenderer(replace(snapshot, resolution=resolution)).render(GITEA), "settings")
+    assert ("hello.example.org" in settings) == opts_in and "sunshine" not in settings
 
 
 def test_rebuild_removes_only_generated_pages(files: dict[str, bytes], tmp_path: Path) -> None:
