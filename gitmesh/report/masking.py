@@ -6,9 +6,11 @@ prefers hiding too much. The patterns are those with which the Compose importer 
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
+from urllib.parse import quote
 
 from gitmesh.composefile.common.words import URL_CREDENTIAL, is_secret, random_words
 from gitmesh.composefile.secrets import patterns
@@ -18,7 +20,7 @@ _MAX_LINE = 1000
 """Longer lines are hidden whole, because several patterns take quadratic time."""
 _MIN_KNOWN = 4
 _HOLE = re.compile(r"\$\{[\w-]+@[\w.-]+(?: [\w@. -]+)?\}")
-_PLACEHOLDER = re.compile(r"""["']?(?:\0+|\$+\{?\w+\}?|\$+\(.*)["']?""")
+_PLACEHOLDER = re.compile(r"""["']?(?:\0+|\$+\{\w+\}|\$+(?:[A-Z0-9_]+|[a-z_]+)|\$+\(.*)["']?""")
 """A hole, or a variable or command that a shell expands."""
 _SHELL_WORD = re.compile(r"""'((?>(?:[^']|'"'"')*))'""")
 _NAME = r"(?P<name>[A-Za-z_][\w.-]*+)"
@@ -43,9 +45,13 @@ _Span = tuple[int, int]
 
 def looks_secret(name: str, value: str) -> bool:
     """Return whether `name` says that `value` is a credential."""
-    if _PLACEHOLDER.fullmatch(_blank_holes(value)):
-        return False
-    return is_secret(re.sub(r"\W", "_", name), value)
+    return not _HOLE.fullmatch(value) and is_secret(re.sub(r"\W", "_", name), value)
+
+
+def spellings_of(value: str) -> set[str]:
+    """Return the forms that a value takes in structured files, commands and URLs."""
+    in_json = json.dumps(value, ensure_ascii=False)[1:-1]
+    return {value, in_json, value.replace("'", "'\"'\"'"), value.replace("${", "$${"), quote(value, safe="")}
 
 
 def mask_address(url: str) -> str:
@@ -80,13 +86,14 @@ def _find_credentials(text: str, known: Iterable[str]) -> Iterator[_Span]:
     for pattern in _NAMED:
         for found in pattern.finditer(text):
             # A URL is hidden only in part, by the other patterns.
-            if "://" not in found["value"] and looks_secret(found["name"], found["value"]):
+            is_literal = "://" not in found["value"] and not _PLACEHOLDER.fullmatch(found["value"])
+            if is_literal and looks_secret(found["name"], found["value"]):
                 yield found.span("value")
     for pattern in _UNNAMED:
         for found in pattern.finditer(text):
             if not _PLACEHOLDER.fullmatch(found["value"]):
                 yield found.span("value")
-    for word in {*random_words(text), *(each for each in known if len(each) >= _MIN_KNOWN)}:
+    for word in {*random_words(text), *(each for each in known if len(each) >= _MIN_KNOWN and each in text)}:
         yield from (found.span() for found in re.finditer(re.escape(word), text))
 
 

@@ -373,7 +373,8 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "dropped": list(plan.dropped),
         "tentative": list(plan.tentative),
         "values": [
-            {key: value for key, value in asdict(each).items() if key != "module"} for each in plan.values
+            {key: value for key, value in asdict(each).items() if key != "module"}
+            for each in map(values.released, plan.values)
         ],
         "held": plan.rollout.held,
         "rollouts": [stages_json(*each) for each in plan.rollout.rollouts.items()],

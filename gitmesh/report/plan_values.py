@@ -8,10 +8,12 @@ from difflib import SequenceMatcher
 from functools import cached_property, lru_cache
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.plan.differences import Difference, Scope
 from gitmesh.core.plan.facts import Fact
 from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.core.plan.review import ValueChange
 from gitmesh.core.plan.risks import PlanRisk
 
 OMITTED = "(text)"
@@ -43,13 +45,22 @@ class ValueFilter:
 
     @cached_property
     def _credentials(self) -> frozenset[str]:
-        from gitmesh.report.masking import looks_secret
+        from gitmesh.report.masking import looks_secret, spellings_of
 
-        return frozenset(value for name, value in self._settings if looks_secret(name, value))
+        values = (value for name, value in self._settings if looks_secret(name, value))
+        return frozenset(each for value in values for each in spellings_of(value))
 
     def setting(self, fact: Fact) -> str:
         difference = Difference(Scope.SERVICE, "", fact.key, None, fact.value, is_text=fact.is_text)
         return self._mask(difference, fact.value) or ""
+
+    def released(self, change: ValueChange) -> ValueChange:
+        """Mask an entry of `values`. It has no free text, but a short number can be a PIN."""
+        name = change.subject.partition(" of ")[0].rpartition(".")[2]
+        old, new = (
+            self.setting(Fact("", "", name, each, is_text=False)) for each in (change.old, change.new)
+        )
+        return replace(change, old=old, new=new)
 
     def detail(self, risk: PlanRisk) -> str:
         if not risk.is_text:

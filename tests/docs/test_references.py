@@ -79,7 +79,7 @@ def unknown_dotted_names(_path, text):
         if not module or last in ("py", "json", "yaml", "md", "ini"):
             continue
         is_key = len(parts) == 2 and parts[0] in ("deploy", "forge", "vault")  # a mesh.yaml key
-        is_key |= name == "core.fsync"  # a git setting
+        is_key |= name in ("core.fsync", "core.sshCommand")  # git settings
         ours = not is_key and (PROJECT / "gitmesh" / parts[0]).is_dir()
         if (ours or re.fullmatch(r"(?:[A-Z][a-z]+)+", last)) and not _resolves(parts):
             yield name

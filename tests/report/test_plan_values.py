@@ -79,6 +79,7 @@ def test_credential_in_a_text_is_hidden_wherever_it_is_written(text):
         *map(file, BLOCKS),
         file(WORD, "/etc/app/password"),
         container(env={"ADMIN_PASSWORD": WORD}),
+        container(env={"ADMIN_PASSWORD": f"${WORD}"}),
         container(env={"TOKEN_FILE": {"file": WORD}}),
         container(command=["serve", "--password", WORD]),
         container(files={"/etc/more": {"json": {"db": {"password": WORD}}}}),
@@ -109,6 +110,11 @@ def test_ordinary_text_is_shown(text):
         "differences"
     ]
     assert (difference["key"], difference["old"], difference["new"]) == ("env NOTE", None, text)
+
+
+def test_pin_is_hidden_in_the_released_values():
+    plan = plan_between(container(env={"DB_PASS": "1234"}), container(env={"DB_PASS": "5678"}))
+    assert plan.values and "5678" not in every_format(plan)
 
 
 def test_file_shows_changed_lines_even_if_only_a_password_changes():

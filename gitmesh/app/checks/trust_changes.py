@@ -21,7 +21,9 @@ def with_trust_changes(plan: MeshPlan, old: _Files, new: _Files) -> MeshPlan:
     if pending != old.get(PENDING_ROOT_PATH):
         differences += _compare_roots("pending trust root", newest, pending, new)
     risks = [
-        PlanRisk(RiskKind.TRUST_CHANGED, each.subject, each.key) for each in differences if each.key != "version"
+        PlanRisk(RiskKind.TRUST_CHANGED, each.subject, each.key)
+        for each in differences
+        if each.key != "version"
     ]
     return replace(
         plan, differences=(*plan.differences, *differences), risks=sort_risks([*plan.risks, *risks])
@@ -29,7 +31,10 @@ def with_trust_changes(plan: MeshPlan, old: _Files, new: _Files) -> MeshPlan:
 
 
 def _compare_roots(subject: str, old: bytes | None, new: bytes | None, files: _Files) -> Iterator[Difference]:
-    if new is None or old == new:
+    if old == new:
+        return
+    if new is None:
+        yield Difference(Scope.TRUST, subject, "version", "present", None, is_text=False)
         return
     # Lazy: the signature libraries are slow to load. The loader has verified both roots.
     from gitmesh.trust.document_bytes import unverified_document

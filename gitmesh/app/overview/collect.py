@@ -9,6 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from gitmesh.app.checks.trust_changes import with_trust_changes
 from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, status_of
 from gitmesh.app.status.pinned_tags import with_pinned_tags
 from gitmesh.app.status.query import status_errors
@@ -136,7 +137,12 @@ class _HistoryReader:
         if mesh.broken or before.mesh.broken or not before.complete or after.refusals:
             return None
         # Two commits cannot tell a revert from a new change, so the pages take stages from the deploy.
-        return replace(plan_mesh(before, after), rollout=RolloutPlan())
+        plan = replace(plan_mesh(before, after), rollout=RolloutPlan())
+        if not base:
+            return plan
+        return with_trust_changes(
+            plan, *(open_tree(self.origin.cache, each).files for each in (base, commit))
+        )
 
     def _mesh_at(self, commit: str) -> Mesh:
         if commit not in self.meshes:

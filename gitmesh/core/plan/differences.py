@@ -81,10 +81,10 @@ def find_differences(
 
 def _compare(scope: Scope, subject: str, old: Iterable[Fact], new: Iterable[Fact]) -> Iterator[Difference]:
     """Yield the differing facts. Parts that change alike, such as a container and its jobs, are merged."""
-    before, after = ({(each.part, each.key): each for each in facts} for facts in (old, new))
+    before, after = ({(each.part, each.key, each.title): each for each in facts} for facts in (old, new))
     parts: dict[Difference, list[str]] = {}
-    for part, key in {**after, **before}:
-        sides = before.get((part, key)), after.get((part, key))
+    for place in {**after, **before}:
+        (part, key, _), sides = place, (before.get(place), after.get(place))
         was, now = (None if each is None or each.value == IMAGE_DEFAULT else each.value for each in sides)
         if was != now:
             is_text = any(each.is_text and not is_plain_value(each.value) for each in sides if each)
@@ -195,7 +195,10 @@ def _definition_facts(values: Mapping[str, Json]) -> Iterator[Fact]:
 def _settings_facts(model: Struct, without: Collection[str]) -> list[Fact]:
     values = {_KEYS_IN_FILES.get(key, key): each for key, each in _to_json(model, without).items()}
     facts = leaf_facts(_without_empty(values), "")
-    return [replace(each, is_text=each.key.startswith(_FREE_TEXT) or "://" in each.value) for each in facts]
+    return [
+        replace(each, title="model", is_text=each.key.startswith(_FREE_TEXT) or "://" in each.value)
+        for each in facts
+    ]
 
 
 def _to_json(value: object, without: Collection[str] = ()) -> Json:

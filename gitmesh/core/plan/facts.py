@@ -97,11 +97,15 @@ def leaf_facts(
             continue
         if isinstance(each, dict) and each:
             yield from leaf_facts(each, part, prefix=f"{key}.")
-        elif name == "consumers" and isinstance(each, list):
+        elif key.startswith("provides.") and name == "consumers" and _are_consumers(each):
             yield from (Fact("settings", part, f"{key} {one['to']}", format_json(one)) for one in each)
         else:
             title = "commands" if name == "command" else "settings"
             yield Fact(title, part, key, format_json(each), is_text=not isinstance(each, int))
+
+
+def _are_consumers(value: Json) -> bool:
+    return isinstance(value, list) and all(isinstance(each, dict) and "to" in each for each in value)
 
 
 def format_json(value: Json) -> str:

@@ -207,7 +207,7 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
     risks = chain(
         data_risks(chain(*plan.nodes.values()), plan.kept, added),
         version_risks(plan.values),
-        *map(service_risks, services),
+        *(service_risks(each, plan.renamed) for each in services),
         provider_risks(new, plan.availability),
         settings_risks(old, new, plan.renamed),
         node_risks(old.mesh, new.mesh, plan.renamed),

@@ -58,7 +58,7 @@ def operator_facts(reader: FieldReader, bindings: Mapping[str, Binding]) -> Iter
     for name, binding in bindings.items():
         if binding.requirement.kind is ProviderKind.OPERATOR and binding.requirement.schema is None:
             text = format_json(binding.fields.get("value"))
-            is_limit = "limits" in name.split(".")[:-1]
+            is_limit = "env" not in name.split(".")
             yield Fact("settings", "", name, text, is_text=not (is_limit or is_plain_value(text)))
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from ipaddress import ip_network
 
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.image_versions import repository
-from gitmesh.core.model.isolation import NO_OUTBOUND
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.facts import format_command
@@ -15,22 +15,35 @@ from gitmesh.core.plan.risks import PlanRisk, RiskKind
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
 from gitmesh.core.plan.summaries import sites_of
 
+_GRANT_USES = {
+    "privileged": (RiskKind.PRIVILEGED,),
+    "host-job": (RiskKind.HOST_JOB,),
+    "host-network": (RiskKind.HOST_NAMESPACE,),
+    "host-pid": (RiskKind.HOST_NAMESPACE,),
+    "cap": (RiskKind.CAPABILITIES,),
+    "device": (RiskKind.DEVICE,),
+    "access": (RiskKind.HOST_READ, RiskKind.HOST_WRITE),
+}
+"""The risks that already state what a kind of grant allows."""
 
-def service_risks(sides: ServiceSides) -> Iterator[PlanRisk]:
+
+def service_risks(sides: ServiceSides, renamed: Mapping[str, str]) -> Iterator[PlanRisk]:
     id_, old, new = sides.id, sides.old, sides.new
     if new is None:
         if old and not old.assignment.disposable:
             yield PlanRisk(RiskKind.REMOVED, id_)
         return
     # On another node, the same privileges expose another machine.
-    stays = old is not None and old.assignment.node == new.assignment.node
+    stays = old is not None and renamed.get(old.assignment.node, old.assignment.node) == new.assignment.node
     gained = set(_privileges(id_, new.spec)) - set(_privileges(id_, old.spec) if old and stays else ())
     yield from gained
     yield from set(_permissions(id_, new)) - set(_permissions(id_, old) if old else ())
-    if not gained:  # an unused grant lets a later version of the module take the privilege
-        granted = {*new.assignment.grants} - {*(old.assignment.grants if old else ())}
-        yield from (PlanRisk(RiskKind.GRANTED, id_, each) for each in granted)
+    # An unused grant lets a later version of the module take the privilege.
+    for grant in {*new.assignment.grants} - {*(old.assignment.grants if old else ())}:
+        if not any(each.kind in _GRANT_USES.get(grant.partition(":")[0], ()) for each in gained):
+            yield PlanRisk(RiskKind.GRANTED, id_, grant)
     if old is not None:
+        yield from _edited_host_jobs(id_, old.spec, new.spec)
         yield from _replaced_images(id_, old.spec, new.spec)
         yield from _widened_access(id_, old, new)
         yield from _lost_availability(id_, old, new)
@@ -74,6 +87,23 @@ def _permissions(id_: str, side: ServiceSide) -> Iterator[PlanRisk]:
         yield PlanRisk(RiskKind.CONNECTS, id_, target)
 
 
+def _edited_host_jobs(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[PlanRisk]:
+    """Yield the host jobs whose variables change, since those can decide what the command runs."""
+    for name, job in new.jobs.items():
+        if job.where == "host" and job.spec != old.jobs.get(name, job).spec:
+            yield PlanRisk(RiskKind.HOST_JOB, id_, format_command(job.spec.command), is_text=True)
+
+
+def _added_ranges(old: Iterable[str], new: Iterable[str]) -> list[str]:
+    """Return the address ranges in `new` that lie in none of `old`."""
+
+    def contains(outer: str, inner: str) -> bool:
+        large, small = (ip_network(each, strict=False) for each in (outer, inner))
+        return large.overlaps(small) and large.prefixlen <= small.prefixlen
+
+    return [each for each in new if not any(contains(earlier, each) for earlier in old)]
+
+
 def _replaced_images(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[PlanRisk]:
     before, after = ({repository(each.image) for each in spec.runs if each.image} for spec in (old, new))
     if before - after:
@@ -87,8 +117,8 @@ def _widened_access(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[Pl
     if after.shared and not before.shared:
         yield PlanRisk(RiskKind.ENVIRONMENT_CROSSED, id_, "every environment")
     if before.outbound is not None:
-        added = ["any address"] if after.outbound is None else {*after.outbound} - {*before.outbound}
-        yield from (PlanRisk(RiskKind.CONNECTS, id_, each) for each in added if each != NO_OUTBOUND)
+        added = ["any address"] if after.outbound is None else _added_ranges(before.outbound, after.outbound)
+        yield from (PlanRisk(RiskKind.CONNECTS, id_, each) for each in added)
     for name in old.bindings.keys() & new.bindings.keys():
         if has_options(old.bindings[name].contract) and has_options(new.bindings[name].contract):
             options = (chosen_asks(side.reader, side.bindings[name]) for side in (old, new))
@@ -107,7 +137,7 @@ def _widened_route(id_: str, old: Mapping[str, Json], new: Mapping[str, Json]) -
             groups = [f"group {each}" for each in added("groups")] if new.get("groups") else ["every user"]
             yield from (PlanRisk(RiskKind.ACCESS_WIDENED, id_, each) for each in groups)
     if old.get("allow"):
-        ranges = added("allow") if new.get("allow") else ["any address"]
+        ranges = _added_ranges(old["allow"], new["allow"]) if new.get("allow") else ["any address"]
         yield from (PlanRisk(RiskKind.ACCESS_WIDENED, id_, each) for each in ranges)
     for path in {*old.get("private-paths", ())} - {*new.get("private-paths", ())}:
         yield PlanRisk(RiskKind.ACCESS_WIDENED, id_, f"visitors of {path}")

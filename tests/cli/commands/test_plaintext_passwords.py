@@ -116,7 +116,8 @@ def test_an_edit_warns_by_the_name(tmp_path, command, form):
 
 @pytest.mark.parametrize("line", ["admin-password: ''", "admin-password: /run/x", "title: Password reset"])
 def test_ordinary_values_cause_no_warning(tmp_path, line):
-    assert "warning" not in gitmesh("check", "--repo", write_mesh_with_value(tmp_path, line=line)).output
+    done = gitmesh("check", "--repo", write_mesh_with_value(tmp_path, line=line))
+    assert done.exit_code == 0 and "[secret-exposed]" not in done.output
 
 
 def test_secret_variable_of_an_invalid_module_causes_no_warning(tmp_path):

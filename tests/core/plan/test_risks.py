@@ -47,6 +47,17 @@ CASES = {
     "still privileged": (container(privileged=True), container(env={"MODE": "quiet"}), []),
     "capability": ({}, container(capabilities=["NET_ADMIN"]), [("capabilities", "NET_ADMIN")]),
     "unused grant": ({}, {ASSIGNMENT: {"grants": ["host-pid"]}}, [("granted", "host-pid")]),
+    "grant beside a port": (
+        {},
+        {APP: {"requires": {"http": {"reach": "public"}}}, ASSIGNMENT: {"grants": ["privileged"]}},
+        [("granted", "privileged"), ("public-port", "31000/tcp")],
+    ),
+    "variable of a host job": (
+        {APP: {"jobs": {"trim": {"at": "daily", "host": ["fstrim"]}}}},
+        {APP: {"jobs": {"trim": {"env": {"MODE": "all"}}}}},
+        [("host-job", "fstrim")],
+    ),
+    "narrower range": (ROUTED, route_values(allow=["192.0.2.0/25"]), []),
     "root directory": ({}, access("write", "/"), [("host-write", "/")]),
     "other data": ({}, access("read", "/var/lib/mesh/agent"), [("host-read", "/var/lib/mesh/agent")]),
     "host job": (
