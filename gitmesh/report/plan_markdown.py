@@ -5,7 +5,7 @@ Text from the repository appears only in code spans and blocks that it cannot cl
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from gitmesh.core.plan.differences import Difference
 from gitmesh.core.plan.mesh_plan import MeshPlan
@@ -70,9 +70,15 @@ def _main_differences(summary: Summary) -> list[Difference]:
     """Return the values to show outside the details. For a new service, those are its images and settings."""
     images = [each for each in summary.differences if each.key == "image"]
     others = [each for each in summary.differences if each.key != "image"]
-    if summary.is_new:
-        others = [each for each in others if not each.parts and not each.key.startswith("provides.")]
+    if summary.service and summary.is_new:
+        others = [each for each in others if _is_operator_choice(each, summary.service.chosen)]
     return [*images, *others]
+
+
+def _is_operator_choice(difference: Difference, chosen: Collection[str]) -> bool:
+    if difference.parts:
+        return difference.key.removeprefix("env ").removeprefix("limits.") in chosen
+    return not difference.key.startswith("provides.")
 
 
 def _quote(text: str) -> str:

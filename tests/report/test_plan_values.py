@@ -12,7 +12,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report.plan import as_json, as_summary, as_text, as_tree, outline
 from gitmesh.report.plan_markdown import as_markdown
-from tests.core.plan.edited_mesh import APP, ASSIGNMENT, plan_between
+from tests.core.plan.edited_mesh import APP, ASSIGNMENT, MESH, merged, plan_between, resolved
 
 WORD = "sunshine"
 """A password that only its context gives away."""
@@ -133,6 +133,26 @@ def test_outline_without_free_text_keeps_numbers_and_names():
     for word in ("Diary", "private", "fstrim"):
         assert word in full and word not in limited
     assert "4711" in limited and "example.net" in limited
+
+
+def test_new_service_shows_the_operators_variables_and_limits_above_the_details():
+    values = {"env.WORKERS": 4711, "app.limits.memory": "768m"}
+    old = resolved(merged(MESH, {ASSIGNMENT: None}), EMPTY)
+    new = resolved(merged(MESH, {ASSIGNMENT: {"values": values}}), old.record)
+    above, _, details = as_markdown(plan_mesh(old, new), "").partition("<details>")
+    assert "4711" in above and "768m" in above
+    assert "KEY_FILE" in details and "KEY_FILE" not in above
+
+
+@pytest.mark.rule("C10")
+@pytest.mark.parametrize("password", [f'{WORD}"\\x', f"{WORD} it's", f"{WORD}/+@"])
+def test_password_stays_hidden_where_the_module_escapes_it(password):
+    uses = {
+        "command": ["-x ${db-password:value}"],
+        "files": {"/etc/more": {"json": {"x": "${db-password:value}"}}},
+    }
+    requires = {"db-password": {"operator": {"type": "string"}, "default": password}}
+    assert_hidden({APP: {"requires": requires, "containers": {"app": uses}}})
 
 
 def test_text_from_the_repository_stays_inside_code():

@@ -44,6 +44,7 @@ def node_clone(root: Path) -> Iterator[tuple[Path, Path | None]]:
         for stale in git_dir.glob("*.lock"):  # left by a run that was killed
             stale.unlink()
         clone.git("config", "core.bare", "false")
+        clone.git("config", "core.sshCommand", "ssh")  # root's own setting could select another key
         clone.git("config", "remote.origin.url", node.origin)
         fetch(git_dir, node.origin, ["refs/heads/main:refs/remotes/origin/main"], access=access)
         clone.git("checkout", "--quiet", "--force", "--detach", head.approval.source.commit)

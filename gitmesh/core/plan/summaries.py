@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from gitmesh.core.model.container_settings import settings_of
 from gitmesh.core.model.route import has_options
 from gitmesh.core.plan.requirement_values import chosen_asks, operator_facts
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
@@ -33,7 +34,8 @@ class ServiceSummary(Struct, frozen=True):
     """A service's `change`, its ID before a move or rename, and its `sites` afterwards or when removed.
 
     `texts` has its free-text values by key. They are not for display: if one looks like a credential, it must
-    also be masked wherever the module has inserted it.
+    also be masked wherever the module has inserted it. `chosen` names the variables and limits that an
+    operator sets.
     """
 
     id: str
@@ -41,6 +43,7 @@ class ServiceSummary(Struct, frozen=True):
     was: str = ""
     sites: tuple[PublicSite, ...] = ()
     texts: frozenset[tuple[str, str]] = frozenset()
+    chosen: frozenset[str] = frozenset()
 
 
 def summarise_service(sides: ServiceSides) -> ServiceSummary:
@@ -49,7 +52,8 @@ def summarise_service(sides: ServiceSides) -> ServiceSummary:
     texts = {(each.key, each.value) for each in facts if each.is_text}
     change = _classify_change(sides)
     was = present[0].assignment.id if change is ServiceChange.MOVED else ""
-    return ServiceSummary(sides.id, change, was, sites_of(present[-1]), frozenset(texts))
+    chosen = frozenset(each.key.name for each in settings_of(present[-1].reader.mesh, present[-1].assignment))
+    return ServiceSummary(sides.id, change, was, sites_of(present[-1]), frozenset(texts), chosen)
 
 
 def _classify_change(sides: ServiceSides) -> ServiceChange:
