@@ -30,6 +30,7 @@ from gitmesh.core.declare.route_spec import (
     proxy_options,
     start_first_ports,
 )
+from gitmesh.core.definition.unused import contract_fields_read
 from gitmesh.core.model.container_settings import configured_module
 from gitmesh.core.model.declaration import (
     AccountSpec,
@@ -67,6 +68,7 @@ from gitmesh.core.model.mesh import (
     Provision,
     Provisioner,
     RotationMode,
+    Schema,
 )
 from gitmesh.core.model.network import with_network
 from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
@@ -478,6 +480,7 @@ def _build_consumer_spec(
         secret=id_ if id_ in resolution.secrets else None,
         login=reader.login(client) or None,
         answers=provision.answers,
+        answer_schemas=_schemas_for_provider(resolution, client) if provision.answers else {},
         begun=entry.begun.get(requirement.name, 0),
         moved=client.contract.keeps_content
         and can_read(resolution.formats, V0_2)
@@ -490,6 +493,22 @@ def _build_consumer_spec(
         if read_resource(entry, requirement.name).is_claimed_copy or requirement.name in entry.transferring
         else entry.had.get(requirement.name),
     )
+
+
+def _schemas_for_provider(resolution: Resolution, client: Binding) -> dict[str, Schema]:
+    """Return the schemas that the provider validates its answer against, if the consumer reads it."""
+    if not can_read(resolution.formats, "0.5.0"):
+        return {}
+    schemas, module = _answer_schemas(resolution, client), resolution.mesh.modules[client.consumer.module]
+    read = contract_fields_read(module, client.requirement.name, client.contract)
+    return schemas if read & schemas.keys() else {}
+
+
+def _answer_schemas(resolution: Resolution, binding: Binding) -> dict[str, Schema]:
+    return {
+        name: narrow(binding.contract.fields[name].schema, binding.requirement.narrow.get(name, {}))[0]
+        for name in runtime_fields(resolution.mesh, binding)
+    }
 
 
 def _adapter_name(provision: Provision) -> str | None:
@@ -610,10 +629,7 @@ def _build_answer_specs(resolution: Resolution, found: Iterable[Hole]) -> dict[s
     for to in sorted({hole.to for hole in found if isinstance(hole, AnswerHole)}):
         assignment, _, requirement = to.partition(".")
         binding = resolution.bindings[assignment, requirement]
-        fields = {
-            name: narrow(binding.contract.fields[name].schema, binding.requirement.narrow.get(name, {}))[0]
-            for name in runtime_fields(resolution.mesh, binding)
-        }
+        fields = _answer_schemas(resolution, binding)
         node = resolution.mesh.assignments[binding.by].node
         answers[to] = AnswersSpec(binding.by, node, fields, resolution.mesh.rotations.get(to, 0))
     return answers

@@ -115,6 +115,11 @@ def _refuse_unread_fields(
             )
 
 
+def contract_fields_read(module: Module, requirement: str, contract: Contract) -> set[str]:
+    """Return the fields that the module reads from a requirement, directly or through derived fields."""
+    return _with_source_fields(contract, _fields_read(module).get(requirement, ()))
+
+
 def _fields_read(module: Module) -> dict[str, set[str]]:
     found: dict[str, set[str]] = {}
     for usage in module.texts:

@@ -297,6 +297,8 @@ class ConsumerSpec(Struct, frozen=True):
     """The consumer's ports behind protected routes that this provider may connect to."""
     connects: tuple[Destination, ...] = ()
     """The ports that this provider may connect to on behalf of the consumer."""
+    answer_schemas: Mapping[str, Schema] = field(default_factory=dict)
+    """The consumer's `AnswersSpec.fields`; empty if it reads no answer."""
 
 
 class GuardSpec(Struct, frozen=True, order=True):

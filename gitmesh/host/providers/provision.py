@@ -20,7 +20,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec, SecretSpec
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.frozen_text import format_provider_failure
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.rotation import Phase, Slot
 from gitmesh.host.adapters.base import (
     Adapter,
@@ -54,6 +54,7 @@ from gitmesh.host.fill.result import assign_command
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.consumers import ServedRequirement, resource_key
 from gitmesh.host.providers import observation
+from gitmesh.host.providers.answer_checks import answer_problem, answer_schemas, valid_fields
 from gitmesh.host.providers.backends import (
     adapter_of,
     admin_password_hint,
@@ -122,6 +123,8 @@ class ProvisionResult(Struct):
     failed: list[tuple[str, str]] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     not_run: list[str] = field(default_factory=list)
+    invalid_answers: set[str] = field(default_factory=set)
+    """The requirements whose published answer is withdrawn, so that the next pull repeats `ensure`."""
     timed_out: set[tuple[str, str]] = field(default_factory=set)
     """The entries of `failed` that report a backend timeout."""
     unreachable: set[str] = field(default_factory=set)
@@ -204,6 +207,7 @@ def provide(
                         consumer=each,
                         secret=None if each.secret is None else declaration.secrets[each.secret],
                         value=None if each.secret is None else applying.get(each.secret),
+                        schemas=answer_schemas(declaration, each),
                         before=before,
                         to_vault=to_vault,
                         now=now,
@@ -407,6 +411,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
     consumer: ConsumerSpec
     secret: SecretSpec | None
     value: SecretValue | None
+    schemas: Mapping[str, Schema]
     before: PreviousProvision
     to_vault: VaultSealer
     now: int
@@ -686,13 +691,22 @@ class _ProvisionedConsumer(Struct, frozen=True):
         return problem is None
 
     def _record_provisioned(self, consumer: Consumer, ensured: EnsureResult | IssuedSecret) -> None:
+        """Record the resource with its answers, or a failure of the provider if they are invalid."""
+        provided, to = self.provision.provided, consumer.to
         if ensured.made:
-            self.provision.provided.changes.append(
-                f"{self.provision.id}: created {consumer.as_} for {consumer.to}"
-            )
-        if ensured.answers:
-            self.provision.provided.answers[consumer.to] = dict(ensured.answers)
-        self.provision.provided.served[self._resource_key()] = self._new_record()
+            provided.changes.append(f"{self.provision.id}: created {consumer.as_} for {to}")
+        answers = ensured.answers or provided.answers.get(to) or self.before.answers.get(to, {})
+        if problem := answer_problem(self.schemas, answers):
+            if to not in provided.invalid_answers:
+                provided.failed.append((self.provision.id, f"its answer for {to} is invalid: {problem}"))
+            provided.invalid_answers.add(to)
+        elif ensured.answers:
+            provided.answers[to] = dict(answers)
+        provided.served[self._resource_key()] = self._new_record()
+
+    def _needs_answer(self) -> bool:
+        """Return whether the consumer reads an answer, and the published one is missing or invalid."""
+        return bool(answer_problem(self.schemas, self.before.answers.get(self.consumer.to, {})))
 
     def was_provisioned(self, value: SecretValue | None) -> bool:
         """Return whether an earlier pull provisioned the same parameters and set `value`."""
@@ -700,7 +714,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         known = self._stored_record()
         if known.gone or known.mark != self._new_record().mark:
             return False
-        if self.consumer.answers and to not in self.before.answers:
+        if self._needs_answer() or (self.consumer.answers and to not in self.before.answers):
             return False
         if value is None:
             return True
@@ -717,7 +731,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         asked = [
             self.provision.spec.adapter,
             encode(self.provision.spec.options),
-            encode(replace(self.consumer, moved=False, awaits=False)),
+            encode(replace(self.consumer, moved=False, awaits=False, answer_schemas={})),
         ]
         text = json.dumps(asked, sort_keys=True)
         mark = hashlib.sha256(text.encode()).hexdigest()[:16]
@@ -728,18 +742,15 @@ class _ProvisionedConsumer(Struct, frozen=True):
 
     def _latest_answers(self) -> Answers:
         """Return the consumer's latest answers, including those from before a move or unassignment."""
-        to = self.consumer.to
-        return (
-            self.provision.provided.answers.get(to)
-            or self.before.answers.get(to)
-            or self._stored_record().answered
-        )
+        to, stored = self.consumer.to, self._stored_record().answered
+        latest = self.provision.provided.answers.get(to) or self.before.answers.get(to) or stored
+        return valid_fields(self.schemas, latest)
 
     def _ensure_issued(self, consumer: Consumer) -> None:
         """Confirm the backend-issued secret, or have the backend issue a new one.
 
-        A secret is issued if the vault's value is missing or rejected, or if a rotation requests the next
-        version. The same sealed text is resent until the vault delivers it, because no other copy exists.
+        A secret is issued if the vault's value or the answer is missing or rejected, or for a rotation.
+        The same sealed text is resent until the vault delivers it, because no other copy exists.
         """
         value, adapter, backend = self.value, self.provision.adapter, self.provision.backend
         slot: Slot = "a" if value is None else value.slot
@@ -750,7 +761,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         if last is not None and last.issued is not None and last.version >= version:
             confirms[consumer.to] = last
             return
-        if value is not None and given:
+        if value is not None and given and not self._needs_answer():
             try:
                 adapter.confirm(backend, consumer, Credential(slot, login, value.value))
             except (SessionLimitError, BrokenResourceError) as error:
@@ -767,6 +778,8 @@ class _ProvisionedConsumer(Struct, frozen=True):
             raise RejectedError("the provider's adapter cannot issue secrets")
         issued = adapter.issue(backend, consumer, slot, login)
         self._record_provisioned(consumer, issued)
+        if consumer.to in self.provision.provided.invalid_answers:
+            return  # otherwise each attempt would give the vault a new version
         try:
             sealed = self.to_vault(consumer.to, issued.secret)
         except ValueError:

@@ -175,7 +175,7 @@ def answers_by_node(
 ) -> dict[str, dict[str, dict[str, Json]]]:
     """Return the answers of `node`'s providers, by consumer node, assignment and requirement.
 
-    A declared consumer without a new answer keeps its previous answer.
+    A declared consumer without a new answer keeps its previous answer. An invalid answer withdraws it.
     """
     found: dict[str, dict[str, dict[str, Json]]] = {}
     for spec in declaration.assignments.values():
@@ -185,7 +185,9 @@ def answers_by_node(
                 content = outbox.last_sent(f"{mailbox_ref('answers', node)}/{consumer.node}").said or {}
                 last = content.get(assignment, {}).get(requirement)
                 answered = provision_result.answers.get(consumer.to, last)
-                if answered is not None:
+                if consumer.to in provision_result.invalid_answers:
+                    found.setdefault(consumer.node, {})
+                elif answered is not None:
                     found.setdefault(consumer.node, {}).setdefault(assignment, {})[requirement] = answered
     return found
 

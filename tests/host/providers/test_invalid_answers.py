@@ -1,0 +1,118 @@
+"""A provider's invalid answer is its own failure, and is replaced once its program is fixed (B12)."""
+
+from __future__ import annotations
+
+import json
+from contextlib import contextmanager
+from pathlib import Path
+
+import jsonschema
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.assets import asset
+from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.codec import encode_document
+from gitmesh.core.model.record import Record
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.fsops import RootDir
+from gitmesh.host.fill.holes import SecretValue
+from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
+from gitmesh.host.providers.provision import PreviousProvision, provide
+from gitmesh.host.pull.reporting.node_documents import answers_by_node, last_answers
+from gitmesh.host.runtimes.container_exec import ContainerShell
+from gitmesh.repo.load.commit import load
+from gitmesh.trust.secret import Secret
+from tests.authoring.guide import documented_examples
+from tests.test_template import template
+
+DESK, VALID, TOKEN = "desk@sparta", "0123456789abcdef", "0" * 24
+REUSE = f'cp "$2/answered/id" "$2/answer/id" || echo {VALID} > "$2/answer/id"'
+FAULTS = [
+    ('echo nonsense > "$2/answer/id"', "`id`"),
+    (f'echo {VALID} | tee "$2/answer/id" > "$2/answer/extra"', "`extra`"),
+    ("true", "`id`"),
+]
+
+
+def declare(formats="0.5.0", *, node="athens", issues=False, reads=True):
+    """Return the declaration of sparta, where the guide's `desk` serves `notes` on `node`."""
+    (files,) = (
+        each for each in documented_examples("how-to/write-modules.md") if b"desk" in b"".join(each.values())
+    )
+    edits = {b"by: vault": b"by: provider", b"[id]": b"[id, token]"} if issues else {}
+    for old, new in (edits | ({} if reads else {b"${tickets:id}": b"none"})).items():
+        files = {path: blob.replace(old, new) for path, blob in files.items()}
+    mesh, _ = load(template() | files | {f"assignments/{node}/notes.yaml": b""})
+    return build_declarations(replace(resolve(mesh, Record()), formats=formats))["sparta"]
+
+
+class DeskNode:
+    """The provider's node, which keeps its outbox and records between pulls."""
+
+    def __init__(self, folder: Path, *, issues=False):
+        self.folder, self.issues, self.outbox, self.before = folder, issues, Outbox(), PreviousProvision()
+        self.token = None if issues else SecretValue("a", 1, Secret(TOKEN))
+
+    @contextmanager
+    def enter(self, _assignment, _container):
+        with RootDir(Path("/")) as root:
+            yield ContainerShell(root, ("sh", "-c", self.program), memory=str(self.folder))
+
+    def pull(self, declaration, ensure):
+        issue = f'echo {TOKEN} > "$2/answer/token"' if self.issues else "true"
+        self.program = f'[ "$1" = ensure ] || exit 0; {issue}; {ensure}'
+        (consumer,) = declaration.assignments[DESK].provides["ticket"].consumers
+        applying = {f"{DESK}.admin": SecretValue("a", 1, Secret("GMCANARY"))}
+        applying |= {consumer.to: self.token} if self.token else {}
+        result = provide(
+            declaration, {DESK}, applying, before=self.before, to_vault=lambda *_: "sealed", enter=self.enter
+        )
+        if (confirm := result.confirms.get(consumer.to)) and confirm.issued:
+            self.token = SecretValue(confirm.slot, confirm.version, Secret(TOKEN))
+        sent = {
+            f"{mailbox_ref('answers', 'sparta')}/{node}": SentDocument(said=said)
+            for node, said in answers_by_node("sparta", declaration, result, self.outbox).items()
+        }
+        self.outbox = Outbox({**self.outbox.refs, **sent})
+        published = last_answers(self.outbox, "sparta")
+        self.before = PreviousProvision(result.confirms, published, {**self.before.served, **result.served})
+        return result.failed, published.get(consumer.to)
+
+
+@pytest.mark.parametrize("issues", [False, True], ids=["generated", "issued"])
+@pytest.mark.parametrize("is_stored", [False, True], ids=["new", "stored"])
+def test_invalid_answer_fails_the_provider_until_it_is_fixed(tmp_path, is_stored, issues):
+    old, new = declare("0.4.0", issues=issues), declare(issues=issues)
+    for fault, field in FAULTS:
+        node = DeskNode(tmp_path, issues=issues)
+        if is_stored:
+            assert node.pull(old, fault)[0] == []
+        for _ in range(2):
+            [(subject, why)], published = node.pull(new, fault)
+            assert subject == DESK and field in why and "nonsense" not in why and published is None
+        assert node.pull(new, REUSE) == ([], {"id": VALID})
+        assert node.pull(new, "exit 1") == ([], {"id": VALID})
+
+
+def test_a_stored_invalid_answer_is_not_given_to_the_fixed_program(tmp_path):
+    node = DeskNode(tmp_path)
+    assert node.pull(declare("0.4.0"), FAULTS[0][0]) == ([], {"id": "nonsense"})
+    assert node.pull(declare(), REUSE) == ([], {"id": VALID})
+
+
+def test_the_new_format_does_not_provision_again(tmp_path):
+    node, old, new = DeskNode(tmp_path), declare("0.4.0"), declare()
+    assert "answer-schemas" not in json.dumps(encode_document(old))
+    jsonschema.validate(encode_document(new), json.loads((asset("schemas") / "declaration.json").read_text()))
+    node.pull(old, REUSE)
+    assert node.pull(new, "exit 1") == ([], {"id": VALID})
+
+
+def test_released_formats_validate_answers_for_local_consumers(tmp_path):
+    failed, _ = DeskNode(tmp_path).pull(declare("0.4.0", node="sparta"), FAULTS[0][0])
+    assert [subject for subject, _ in failed] == [DESK]
+
+
+def test_an_answer_that_nobody_reads_is_not_validated(tmp_path):
+    assert DeskNode(tmp_path).pull(declare(reads=False), FAULTS[0][0])[0] == []
