@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -31,6 +32,7 @@ from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import exit_refused, refusals_text
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.cli.pr_option import pr_option
+from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
 from gitmesh.repo.yaml.document import locate
@@ -38,6 +40,9 @@ from gitmesh.report import github, json, markdown, terminal, vendor_result
 from gitmesh.report.safe import safe
 from gitmesh.report.vendor_result import VendorResult, as_text
 from gitmesh.report.wording import pluralize
+
+if TYPE_CHECKING:
+    from gitmesh.app.provisioner_trial.run import TrialStep
 
 _yes_option = click.option(
     "--yes", "-y", is_flag=True, help="Do not ask for confirmation. Required without a terminal."
@@ -52,15 +57,47 @@ def catalogue() -> None:
     """Lint and update modules, and manage catalogues."""
 
 
-@catalogue.command(epilog="Example: gitmesh catalogue lint --format github")
+@catalogue.command(
+    epilog="Example: gitmesh catalogue lint --format github\n\n"
+    "Example: gitmesh catalogue lint --run-provisioner desk"
+)
 @click.argument("folder", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
 @click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
 @click.option(
     "--retired", is_flag=True, help="Only list uses of retired syntax. Also works on invalid definitions."
 )
+@click.option(
+    "--run-provisioner",
+    "module",
+    metavar="MODULE",
+    help="Also run the module's exec provisioner through creation, rotation and removal. The program runs "
+    "on this machine, as you, without a container.",
+)
+@click.option(
+    "--admin-file",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="With --run-provisioner, read the test server's administrator password from this file. "
+    "Default: a random password.",
+)
+@click.option(
+    "--value",
+    "values",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="With --run-provisioner, set a parameter or served field of the test consumer. Repeatable.",
+)
 @click.option("--update-ratchet", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @make_format_option("text", "json", "github", "markdown")
-def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
+def lint(
+    folder: Path | None,
+    *,
+    staged: bool,
+    retired: bool,
+    module: str | None,
+    admin_file: Path | None,
+    values: tuple[str, ...],
+    form: str,
+) -> None:
     """Validate all definitions, including unassigned ones.
 
     FOLDER is a mesh repository, or a repository that contains only modules and contracts. Default: the
@@ -72,16 +109,34 @@ def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
 
     Exit codes: 0 clean, with or without warnings; 3 refused.
     """
+    with report_errors_as(form):
+        if module is None and (admin_file or values):
+            raise UsageError("--admin-file and --value need --run-provisioner MODULE")
+        if module is not None and retired:
+            raise UsageError("--retired and --run-provisioner cannot be used together")
     found, files = lint_folder(folder, staged=staged, retired=retired)
-    click.echo(_lint_output(form, found, files), nl=False)
+    steps: Sequence[TrialStep] = ()
+    if module is not None and not found.refusals:
+        from gitmesh.app.provisioner_trial.run import run_provisioners  # loads the node's code
+
+        with report_errors_as(form):
+            found, steps = run_provisioners(
+                found, files, module, admin_file=admin_file, values=values, on_progress=_print_progress
+            )
+    click.echo(_lint_output(form, found, files, steps), nl=False)
     if found.refusals:
         sys.exit(3)
 
 
-def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes]) -> str:
+def _print_progress(message: str) -> None:
+    click.echo(safe(message), err=True)
+
+
+def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes], steps: Sequence[TrialStep]) -> str:
     match form:
         case "json":
-            return json.dump(_lint_json(found, files)) + "\n"
+            trial = {"provisioner": encode(steps)} if steps else {}
+            return json.dump(_lint_json(found, files) | trial) + "\n"
         case "github":
             return github.render(found.refusals, files) + github.render(found.warnings, files, "warning")
         case "markdown":

@@ -1,0 +1,1 @@
+"""`gitmesh catalogue lint --run-provisioner`: test a module's `exec` provisioner without a node."""

@@ -1,0 +1,61 @@
+"""A stand-in for the provider's container: its files in a temporary directory, and local processes."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from gitmesh.app.signals import handling_signals
+from gitmesh.core.definition.reads import literal_value
+from gitmesh.core.model.mesh import Container, Module
+from gitmesh.core.model.reference import references
+from gitmesh.fsops import RootDir
+from gitmesh.host.runtimes.container_exec import KILL_STARTED_PROCESSES, STARTED_BY, ContainerShell
+
+_MEMORY = Path("/dev/shm")  # noqa: S108 - only the parent of a private directory
+
+
+@contextmanager
+def local_shell(module: Module, container: Container) -> Iterator[tuple[ContainerShell, dict[str, str]]]:
+    """Yield a shell on this machine, and the local path of each copied file by its path in the container.
+
+    On exit, even after a signal, the program's remaining processes are killed and the files are deleted.
+    """
+    with (
+        handling_signals((signal.SIGTERM, signal.SIGHUP), _interrupt),
+        TemporaryDirectory(prefix="gitmesh-") as folder,
+        TemporaryDirectory(prefix="gitmesh-", dir=_MEMORY if _MEMORY.is_dir() else None) as memory,
+        RootDir(Path("/")) as root,
+    ):
+        shell = ContainerShell(
+            root,
+            ("env", f"{STARTED_BY}={folder}"),
+            memory=str(Path(memory).resolve()),
+            end=("sh", "-c", KILL_STARTED_PROCESSES, "sh", folder),
+        )
+        try:
+            yield shell, _copy_files(module, container, Path(folder))
+        finally:
+            subprocess.run(shell.end, check=False)
+
+
+def _interrupt(_number: int, _frame: object) -> None:
+    raise KeyboardInterrupt
+
+
+def _copy_files(module: Module, container: Container, folder: Path) -> dict[str, str]:
+    """Write the container's files that need no values from a mesh."""
+    copies = {}
+    with RootDir(folder) as root:
+        for target, file in container.files.items():
+            if file.format not in ("from", "text") or references(target) or references(file.text):
+                continue
+            path = literal_value(target)
+            content = module.sources[file.source] if file.source else literal_value(file.text).encode()
+            root.write(path.lstrip("/"), content, int(file.mode or "0444", 8))
+            copies[path] = f"{folder}{path}"
+    return copies
