@@ -57,10 +57,7 @@ def catalogue() -> None:
     """Lint and update modules, and manage catalogues."""
 
 
-@catalogue.command(
-    epilog="Example: gitmesh catalogue lint --format github\n\n"
-    "Example: gitmesh catalogue lint --run-provisioner desk"
-)
+@catalogue.command(epilog="Example: gitmesh catalogue lint --format github")
 @click.argument("folder", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
 @click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
 @click.option(
@@ -106,6 +103,8 @@ def lint(
     Hard-coded names and paths are refused unless the module lists them with a reason. These exemptions, and
     secrets passed in an env-file, are counted. Suspicious settings that may still work produce warnings, as
     do names and paths that a module already had when it was imported or bundled.
+
+    To test the provisioner of a module that you trust: `gitmesh catalogue lint --run-provisioner desk`.
 
     Exit codes: 0 clean, with or without warnings; 3 refused.
     """
