@@ -54,7 +54,7 @@ from gitmesh.core.model.declaration import (
     assignment_holes,
     holes,
 )
-from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, can_read
+from gitmesh.core.model.format_versions import V0_2, V0_3, V0_4, V0_5, can_read
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
@@ -497,7 +497,7 @@ def _build_consumer_spec(
 
 def _schemas_for_provider(resolution: Resolution, client: Binding) -> dict[str, Schema]:
     """Return the schemas that the provider validates its answer against, if the consumer reads it."""
-    if not can_read(resolution.formats, "0.5.0"):
+    if not can_read(resolution.formats, V0_5):
         return {}
     schemas, module = _answer_schemas(resolution, client), resolution.mesh.modules[client.consumer.module]
     read = contract_fields_read(module, client.requirement.name, client.contract)
