@@ -54,10 +54,10 @@ from gitmesh.host.fill.result import assign_command
 from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.consumers import ServedRequirement, resource_key
 from gitmesh.host.providers import observation
+from gitmesh.host.providers.admin_secrets import MAX_ERROR_LENGTH, rotate_admin_secrets
 from gitmesh.host.providers.answer_checks import answer_problem, answer_schemas, valid_fields
 from gitmesh.host.providers.backends import (
     adapter_of,
-    admin_password_hint,
     backend_of,
     describe_backend,
     identities_sharing_backend,
@@ -74,9 +74,6 @@ VaultSealer = Callable[[str, Secret], str]
 
 _BUILT_IN_ADAPTERS = ("git", "vault")
 """Adapters handled elsewhere in the pull: the vault, and git (`git_access.grant_accounts`)."""
-
-MAX_ERROR_LENGTH = 300
-"""The number of characters of a backend error that are sent to the vault."""
 
 _MAX_UNANSWERED = 2
 """If a backend has no inventory to probe, it counts as down after this many consumers get no response. The
@@ -170,11 +167,9 @@ def provide(
     `running` lists the applied assignments. Those that are `down` are not contacted, because another program
     may be using their ports. `now` is a Unix time and `root` is the node's root directory.
     """
-    provision_result, up = ProvisionResult(), {*running} - {*down}
-    has_many = len(before.served) > observation.MANY_CONSUMERS
-    applying = _rotate_admin_secrets(
-        declaration, up, applying, provision_result=provision_result, enter=enter, root=root
-    )
+    admin = rotate_admin_secrets(declaration, {*running} - {*down}, applying, enter=enter, root=root)
+    applying, has_many = admin.applying, len(before.served) > observation.MANY_CONSUMERS
+    provision_result = ProvisionResult(confirms=admin.confirms, waiting=admin.waiting, failed=admin.failed)
     for id_, spec in sorted(declaration.assignments.items()):
         for contract, provision in spec.provides.items():
             if provision.adapter is None or provision.adapter in _BUILT_IN_ADAPTERS or id_ not in running:
@@ -223,53 +218,6 @@ def provide(
                 if at.unreachable:
                     provision_result.unreachable.add(id_)
     return provision_result
-
-
-def _rotate_admin_secrets(
-    declaration: Declaration,
-    running: Collection[str],
-    applying: Mapping[str, SecretValue],
-    *,
-    provision_result: ProvisionResult,
-    enter: AssignmentShellOpener | None,
-    root: Path,
-) -> dict[str, SecretValue]:
-    """Apply pending administrator password changes, and return `applying` with the values in effect.
-
-    The change is idempotent and repeats until the vault acknowledges it, because a pull may be killed (D4).
-    """
-    found = dict(applying)
-    for id_, spec in sorted(declaration.assignments.items()):
-        for provision in spec.provides.values():
-            name = provision.admin
-            value = None if name is None else found.get(name)
-            if name is None or value is None or id_ not in running or name in provision_result.confirms:
-                continue
-            if value.phase is not Phase.CHANGE or value.beside is None:
-                continue
-            found[name] = value.beside
-            try:
-                adapter = adapter_of(provision, enter)
-                backend = backend_of(declaration, id_, provision, applying=found, enter=enter, root=root)
-                if backend is not None:
-                    adapter.apply(backend, value.value)
-                    found[name] = replace(value, beside=None)
-                    provision_result.confirms[name] = Confirm(value.slot, value.version, applied=True)
-            except NoAdapterError:
-                pass  # `provide` reports this
-            except BackendDownError:
-                provision_result.waiting.append(Dependency(id_, describe_backend(provision), name))
-            except (BackendTimeoutError, RejectedError) as error:
-                message = str(error) or "the server did not respond in time"
-                provision_result.confirms[name] = Confirm(
-                    value.slot, value.version, wrong=message[:MAX_ERROR_LENGTH]
-                )
-                message = (
-                    f"{provision.adapter} did not accept the new value of {name}: "
-                    f"{message}{admin_password_hint(name, error)}"
-                )
-                provision_result.failed.append((id_, message))
-    return found
 
 
 class _Provision(Struct):
