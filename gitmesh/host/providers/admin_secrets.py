@@ -66,9 +66,7 @@ def rotate_admin_secrets(
                 changes.waiting.append(Dependency(id_, describe_backend(provision), name))
             except (BackendTimeoutError, RejectedError) as error:
                 message = str(error) or "the server did not respond in time"
-                changes.confirms[name] = Confirm(
-                    value.slot, value.version, wrong=message[:MAX_ERROR_LENGTH]
-                )
+                changes.confirms[name] = Confirm(value.slot, value.version, wrong=message[:MAX_ERROR_LENGTH])
                 message = (
                     f"{provision.adapter} did not accept the new value of {name}: "
                     f"{message}{admin_password_hint(name, error)}"

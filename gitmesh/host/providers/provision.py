@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from gitmesh import __version__
 from gitmesh.core.data.copy_commands import COPIED
 from gitmesh.core.model.codec import encode
-from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec, SecretSpec
+from gitmesh.core.model.declaration import ConsumerSpec, ContainerSpec, Declaration, ProvisionSpec, SecretSpec
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.frozen_text import format_provider_failure
 from gitmesh.core.model.mesh import Json, Schema
@@ -121,7 +121,7 @@ class ProvisionResult(Struct):
     remarks: list[str] = field(default_factory=list)
     not_run: list[str] = field(default_factory=list)
     invalid_answers: set[str] = field(default_factory=set)
-    """The requirements whose published answer is withdrawn, so that the next pull repeats `ensure`."""
+    """The requirements whose published answer is withdrawn, so that their consumers wait."""
     timed_out: set[tuple[str, str]] = field(default_factory=set)
     """The entries of `failed` that report a backend timeout."""
     unreachable: set[str] = field(default_factory=set)
@@ -192,6 +192,7 @@ def provide(
                     backend=backend,
                     provided=provision_result,
                     progress=progress,
+                    container=spec.containers.get(str(provision.options.get("in"))),
                     unreachable=id_ in down,
                 )
                 if not at.unreachable:
@@ -224,7 +225,7 @@ class _Provision(Struct):
     """The state of one provision's backend during a pull.
 
     An `unreachable` backend is not contacted again. `inventory` is None if the backend cannot list its
-    contents.
+    contents. `container` runs the module's own provisioner, if it has one.
     """
 
     id: str
@@ -234,6 +235,7 @@ class _Provision(Struct):
     backend: Backend
     provided: ProvisionResult
     progress: Callable[[str], None]
+    container: ContainerSpec | None
     inventory: Inventory | None = None
     unreachable: bool = False
     admin_rejected: bool = False
@@ -372,7 +374,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
             asks=self.consumer.asks,
             serves=plain_fields(self.consumer.serves),
             address=self.consumer.address,
-            answered=self._latest_answers(),
+            answered=valid_fields(self.schemas, self._latest_answers()),
             issues=self.secret.field if self.secret is not None and self._is_issued() else "",
             begins=self._stored_record().may_create(
                 self.consumer.begun, self.consumer.moved or self.consumer.awaits
@@ -643,14 +645,25 @@ class _ProvisionedConsumer(Struct, frozen=True):
         provided, to = self.provision.provided, consumer.to
         if ensured.made:
             provided.changes.append(f"{self.provision.id}: created {consumer.as_} for {to}")
-        answers = ensured.answers or provided.answers.get(to) or self.before.answers.get(to, {})
+        answers = ensured.answers or self._latest_answers()
         if problem := answer_problem(self.schemas, answers):
-            if to not in provided.invalid_answers:
-                provided.failed.append((self.provision.id, f"its answer for {to} is invalid: {problem}"))
-            provided.invalid_answers.add(to)
-        elif ensured.answers:
+            self._reject_answer(problem, answers)
+            return
+        if ensured.answers or self.schemas:
             provided.answers[to] = dict(answers)
         provided.served[self._resource_key()] = self._new_record()
+
+    def _reject_answer(self, problem: str, answers: Answers) -> None:
+        """Withdraw the answer, but store the valid fields of `answers`, which may identify the resource."""
+        merged = {**self._latest_answers(), **valid_fields(self.schemas, answers)}
+        self.provision.provided.served[self._resource_key()] = self._rejected_record(merged)
+        self._report_invalid_answer(problem)
+
+    def _report_invalid_answer(self, problem: str) -> None:
+        provided, to = self.provision.provided, self.consumer.to
+        if to not in provided.invalid_answers:
+            provided.failed.append((self.provision.id, f"its answer for {to} is invalid: {problem}"))
+        provided.invalid_answers.add(to)
 
     def _needs_answer(self) -> bool:
         """Return whether the consumer reads an answer, and the published one is missing or invalid."""
@@ -674,12 +687,13 @@ class _ProvisionedConsumer(Struct, frozen=True):
     def _resource_key(self) -> str:
         return resource_key(self.provision.id, self.provision.contract, self.consumer.as_)
 
-    def _new_record(self) -> ServedRequirement:
-        """Return the record to store, with a fingerprint of all parameters except the credential."""
+    def _new_record(self, *also: Json) -> ServedRequirement:
+        """Return the record to store. Its mark covers `also` and all parameters except the credential."""
         asked = [
             self.provision.spec.adapter,
             encode(self.provision.spec.options),
             encode(replace(self.consumer, moved=False, awaits=False, answer_schemas={})),
+            *also,
         ]
         text = json.dumps(asked, sort_keys=True)
         mark = hashlib.sha256(text.encode()).hexdigest()[:16]
@@ -688,51 +702,86 @@ class _ProvisionedConsumer(Struct, frozen=True):
         by_answers = isinstance(self.provision.adapter, OpaqueAdapter)
         return replace(served, answered=self._latest_answers()) if by_answers else served
 
+    def _rejected_record(self, answered: Answers) -> ServedRequirement:
+        """Return the record for an invalid answer. Its mark changes when another attempt could succeed.
+
+        That needs other parameters, another provisioner, or schemas that now accept the stored answer.
+        """
+        container, is_valid = self.provision.container, not answer_problem(self.schemas, answered)
+        record = self._new_record(container and encode(container), is_valid)
+        by_answers = isinstance(self.provision.adapter, OpaqueAdapter)
+        return replace(record, answered=answered) if by_answers else record
+
     def _latest_answers(self) -> Answers:
-        """Return the consumer's latest answers, including those from before a move or unassignment."""
-        to, stored = self.consumer.to, self._stored_record().answered
-        latest = self.provision.provided.answers.get(to) or self.before.answers.get(to) or stored
-        return valid_fields(self.schemas, latest)
+        """Return the consumer's latest answers, even if invalid or from before a move or unassignment."""
+        provided, to = self.provision.provided, self.consumer.to
+        if to in provided.invalid_answers:
+            return provided.served.get(self._resource_key(), self._stored_record()).answered
+        return provided.answers.get(to) or self.before.answers.get(to) or self._stored_record().answered
 
     def _ensure_issued(self, consumer: Consumer) -> None:
         """Confirm the backend-issued secret, or have the backend issue a new one.
 
-        A secret is issued if the vault's value or the answer is missing or rejected, or for a rotation.
-        The same sealed text is resent until the vault delivers it, because no other copy exists.
+        A secret is issued if the vault's value is missing or rejected, for a rotation, or to replace an
+        answer. The same sealed text is resent until the vault delivers it, because no other copy exists.
         """
         value, adapter, backend = self.value, self.provision.adapter, self.provision.backend
         slot: Slot = "a" if value is None else value.slot
-        login = self._login(slot)
         confirms, last = self.provision.provided.confirms, self.before.confirms.get(consumer.to)
         given = value is not None and bool(value.value.reveal())
         version = 1 if value is None else value.version + given
         if last is not None and last.issued is not None and last.version >= version:
             confirms[consumer.to] = last
+            if self._needs_answer():
+                self._report_invalid_answer(self._stored_problem())
             return
-        if value is not None and given and not self._needs_answer():
-            try:
-                adapter.confirm(backend, consumer, Credential(slot, login, value.value))
-            except (SessionLimitError, BrokenResourceError) as error:
-                self.provision.provided.remarks.append(f"{self.provision.id}: {consumer.to}: {error}")
-            except RejectedError:
-                given = False
-            if given:
-                self.provision.provided.served[self._resource_key()] = self._new_record()
-                confirms[consumer.to] = Confirm(value.slot, value.version, applied=True)
-                if value.phase in (Phase.RETIRE, Phase.CURRENT):
-                    self._retire_other_login(consumer, value)
-                return
+        if value is not None and given and not self._should_replace_answer() and self._confirm_issued(value):
+            return
         if not isinstance(adapter, IssuingAdapter):
             raise RejectedError("the provider's adapter cannot issue secrets")
-        issued = adapter.issue(backend, consumer, slot, login)
+        issued = adapter.issue(backend, consumer, slot, self._login(slot))
         self._record_provisioned(consumer, issued)
-        if consumer.to in self.provision.provided.invalid_answers:
-            return  # otherwise each attempt would give the vault a new version
+        if value is None and consumer.to in self.provision.provided.invalid_answers:
+            return  # no secret is in use, so the next pull can try again
         try:
             sealed = self.to_vault(consumer.to, issued.secret)
         except ValueError:
             raise RejectedError("the provider issued a value that is too long") from None
         confirms[consumer.to] = Confirm(slot, version, issued=sealed)
+
+    def _should_replace_answer(self) -> bool:
+        """Return whether to replace a secret in use, which is the only way to get another answer."""
+        mark = self._stored_record().mark
+        if not self._needs_answer() or mark == self._rejected_record(self._latest_answers()).mark:
+            return False
+        # If only the schemas changed since the answer was published, the program would repeat it.
+        return mark != self._new_record().mark or self.consumer.to not in self.before.answers
+
+    def _confirm_issued(self, value: SecretValue) -> bool:
+        """Return whether the backend accepts the issued secret. If so, record the consumer as served."""
+        provided, to = self.provision.provided, self.consumer.to
+        # A program that cannot find its resource without a rejected field would reject a working secret.
+        consumer = replace(self.for_adapter(), answered=self._latest_answers())
+        credential = Credential(value.slot, self._login(value.slot), value.value)
+        try:
+            self.provision.adapter.confirm(self.provision.backend, consumer, credential)
+        except (SessionLimitError, BrokenResourceError) as error:
+            provided.remarks.append(f"{self.provision.id}: {to}: {error}")
+        except RejectedError:
+            return False
+        if self._needs_answer():
+            self._reject_answer(self._stored_problem(), {})
+        else:
+            provided.served[self._resource_key()] = self._new_record()
+        provided.confirms[to] = Confirm(value.slot, value.version, applied=True)
+        if value.phase in (Phase.RETIRE, Phase.CURRENT):
+            self._retire_other_login(consumer, value)
+        return True
+
+    def _stored_problem(self) -> str:
+        """Return the problem of an earlier pull's answer, with the ways to have it replaced."""
+        problem = answer_problem(self.schemas, self._latest_answers()) or "it had invalid or unlisted fields"
+        return f"{problem}; to replace the answer, deploy a fixed provisioner or rotate {self.consumer.to}"
 
 
 def confirms_value(confirm: Confirm, value: SecretValue) -> bool:

@@ -24,8 +24,8 @@ from gitmesh.host.fill.holes import (
     UnfilledHoleError,
     Values,
 )
-from gitmesh.host.providers.login_checks import NoCheckError, authenticate
 from gitmesh.host.providers.admin_secrets import MAX_ERROR_LENGTH
+from gitmesh.host.providers.login_checks import NoCheckError, authenticate
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.trust.documents import Confirm
 
