@@ -168,3 +168,22 @@ def test_replacing_many_is_neither_a_mass_removal_nor_a_rename():
 def test_inherited_mistake_is_refused_once_in_the_template(line, code):
     (refusal,) = resolved(previews(1, 2) | {STAGE: FILES[STAGE] + line}, refused=[code]).refusals
     assert refusal.at.file == STAGE
+
+
+def test_preview_cannot_serve_a_path_of_its_template():
+    strict = edited("mesh.yaml", "0.4.0", "0.5.0")
+    resolved(strict | previews(1))
+    below_template = previews(1, more="values: {web.name: stage.example.org, web.path: /preview}")
+    resolved(strict | below_template, refused=[Code.NAME_HELD])
+
+
+@pytest.mark.parametrize(("production", "staging"), [("*.a", "b.a"), ("b.a", "*.a")])
+def test_wildcard_cannot_cover_a_name_of_another_environment(production, staging):
+    values = "values: {{web.name: {1}.org, web.aliases: ['{0}.org'], web.path: /{1}, web.certificate: tls}}\n"
+    changes = {
+        "mesh.yaml": FILES["mesh.yaml"].replace("0.4.0", "0.5.0") + "shared-secrets: [tls]\n",
+        "handed/tls.yaml": HANDED,
+        "assignments/athens/shop.yaml": values.format(production, "shop"),
+        STAGE: "module: shop\nenvironment: staging\nas: stage\n" + values.format(staging, "stage"),
+    }
+    resolved(changes, refused=[Code.NAME_HELD])
