@@ -37,6 +37,7 @@ _UNNAMED = (
     *patterns.LOGINS,
     *(each for _, each in patterns.ISSUED),
     re.compile(rf"://[^:/@\s]*:(?P<value>{URL_CREDENTIAL})@"),
+    re.compile(r"\b(?:machine|login)\s+\S+\s+password\s+(?P<value>\S+)"),  # .netrc
     re.compile(r"(?i)\b(?:Bearer|Basic) +(?P<value>[\w.+/=~-]{8,})"),
     re.compile(r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----\n?(?P<value>.*?)(?:\n?-----END|\Z)"),
 )

@@ -11,13 +11,14 @@ from msgspec.structs import asdict
 from gitmesh.core.model.ids import module_of, node_of, renamed_id
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.risks import Category, PlanRisk
 from gitmesh.core.plan.stages import Bypass, RolloutWarning
 from gitmesh.core.plan.summaries import ServiceSummary
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
-from gitmesh.report.plan_risks import describe_risk, risk_sentences
+from gitmesh.report.plan_risks import Quote, describe_risk, risk_sentences
 from gitmesh.report.plan_summaries import summarise_plan, summary_item
 from gitmesh.report.plan_values import ShownDifference, ValueFilter
 from gitmesh.report.safe import safe
@@ -205,9 +206,7 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
     for cause in plan.causes:
         count = f"affects {pluralize(len(cause.touches), 'assignment')}"
         below = (
-            OutlineItem(
-                f"{each.assignment} {each.why}{'' if each.assignment in changed else ': nothing changes'}"
-            )
+            OutlineItem(f"{each.assignment} {each.why}{'' if each.assignment in changed else ': no steps'}")
             for each in cause.touches
         )
         yield OutlineItem(f"{cause.file} {count}" if cause.touches else cause.file, tuple(below))
@@ -216,9 +215,21 @@ def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
 # --- output formats ------------------------------------------------------------------------------------
 
 
-def as_text(plan: MeshPlan, record: str, *, verbose: bool = True) -> str:
-    """Render the plan as indented lines, followed by any note on its `record`."""
-    return "\n".join(_lines_with_record(outline(plan, verbose=verbose), record)) + "\n"
+def as_text(plan: MeshPlan, record: str, *, verbose: bool = True, warnings: Iterable[Refusal] = ()) -> str:
+    """Render any `warnings` and the plan as indented lines, followed by any note on its `record`."""
+    warned = _section("new warnings", map(OutlineItem, warning_lines(plan, warnings)))
+    return "\n".join(_lines_with_record([*warned, *outline(plan, verbose=verbose)], record)) + "\n"
+
+
+def warning_lines(plan: MeshPlan, warnings: Iterable[Refusal], quote: Quote = str) -> Iterator[str]:
+    """Yield a line for each warning. Alike warnings share one."""
+    subjects: dict[tuple[str, str], list[str]] = {}
+    for each in warnings:
+        subjects.setdefault((each.code.value, each.message), []).append(each.subject)
+    values = ValueFilter.of(plan)
+    for (code, message), names in subjects.items():
+        listed = join_with_and(map(quote, names), _MAX_EXAMPLES)
+        yield f"{listed}: {quote(values.text(message.replace('`', '')))} ({code})"
 
 
 def detail_lines(plan: MeshPlan, record: str, *, verbose: bool) -> list[str]:
@@ -328,7 +339,7 @@ def heading(plan: MeshPlan) -> str:
     return f"{pluralize(changes, 'change')} on {pluralize(len(plan.nodes), 'node')}{dropped}"
 
 
-def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> Json:
+def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> dict[str, Json]:
     """Return the plan as version 1 of schemas/plan.json. A commit is None for a working tree."""
     changed, values = plan.changed, ValueFilter.of(plan)
     return {

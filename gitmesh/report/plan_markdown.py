@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
+from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.plan.differences import Difference
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
-from gitmesh.report.plan import detail_lines, heading
+from gitmesh.report.plan import detail_lines, heading, warning_lines
 from gitmesh.report.plan_risks import risk_sentences
 from gitmesh.report.plan_summaries import (
     Summary,
@@ -19,23 +20,31 @@ from gitmesh.report.plan_summaries import (
     describe_summary,
     summarise_plan,
 )
-from gitmesh.report.plan_values import ValueFilter
+from gitmesh.report.plan_values import ShownDifference, ValueFilter
+from gitmesh.report.safe import safe
 from gitmesh.report.wording import MANY_NODES, pluralize
 
 _RISK_CHARS = MAX_COMMENT_CHARS // 2
 _SUMMARY_CHARS = MAX_COMMENT_CHARS // 4
+_WARNING_CHARS = MAX_COMMENT_CHARS // 8
 _MAX_ALIKE_RISKS = 8
 _MAX_VALUES = 8
 _MAX_VALUE_CHARS = 160
+_MAX_DIFF_LINES = 16
 
 
-def as_markdown(plan: MeshPlan, record: str, *, verbose: bool = False) -> str:
+def as_markdown(
+    plan: MeshPlan, record: str, *, verbose: bool = False, warnings: Iterable[Refusal] = ()
+) -> str:
     """Return the comment. It fits into GitHub's limit, and says what it leaves out."""
     values = ValueFilter.of(plan)
     summaries = summarise_plan(plan, verbose=verbose)
+    risks = f"{pluralize(len(plan.risks), 'risk')}; " if plan.risks else ""
+    warned = (f"- {each}" for each in warning_lines(plan, warnings, _quote))
     blocks = [
-        f"**gitmesh plan:** {heading(plan)}\n",
+        f"**gitmesh plan:** {risks}{heading(plan)}\n",
         _titled("Risks", _risk_lines(plan, values)),
+        _titled("New warnings", _fit(warned, _WARNING_CHARS, "warning")),
         _titled("Changes", _fit(_summary_entries(plan, summaries, values), _SUMMARY_CHARS, "change")),
     ]
     above = "\n".join(filter(None, blocks))
@@ -58,12 +67,22 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter) -> list[str]:
 def _summary_entries(plan: MeshPlan, summaries: Iterable[Summary], values: ValueFilter) -> Iterator[str]:
     for summary in summaries:
         shown = _main_differences(summary)[:_MAX_VALUES]
-        below = [describe_difference(summary, values.show(each), _quote) for each in shown]
+        below = [_difference_entry(summary, values.show(each)) for each in shown]
         if hidden := len(summary.differences) - len(shown):
             below.append(f"{pluralize(hidden, 'more value')} in the details")
         if summary.alike:
             below.append(describe_alike(summary, _quote))
         yield "\n  - ".join([f"- {describe_summary(plan, summary, _quote)}", *below])
+
+
+def _difference_entry(summary: Summary, shown: ShownDifference) -> str:
+    """Return a difference, with its changed lines if they are few."""
+    line = describe_difference(summary, shown, _quote)
+    if not 0 < len(shown.lines) <= _MAX_DIFF_LINES:
+        return line
+    changed = [safe(_shorten(each)) for each in shown.lines]
+    fence = fence_for("\n".join(changed))
+    return "\n    ".join([line, f"{fence}diff", *changed, fence])
 
 
 def _main_differences(summary: Summary) -> list[Difference]:
@@ -78,11 +97,15 @@ def _main_differences(summary: Summary) -> list[Difference]:
 def _is_operator_choice(difference: Difference, chosen: Collection[str]) -> bool:
     if difference.parts:
         return difference.key.removeprefix("env ").removeprefix("limits.") in chosen
-    return not difference.key.startswith("provides.")
+    return not difference.key.startswith(("provides.", "pins."))
 
 
 def _quote(text: str) -> str:
-    return code(text if len(text) <= _MAX_VALUE_CHARS else f"{text[:_MAX_VALUE_CHARS]}…")
+    return code(_shorten(text))
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= _MAX_VALUE_CHARS else f"{text[:_MAX_VALUE_CHARS]}…"
 
 
 def _titled(title: str, lines: list[str]) -> str:

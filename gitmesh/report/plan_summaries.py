@@ -93,11 +93,13 @@ def describe_summary(plan: MeshPlan, summary: Summary, quote: Quote = str) -> st
     clauses = [f"was {quote(service.was)}" if service.was else service.change.value]
     if service.sites:
         clauses[0] += f", at {join_with_and(_describe_site(each, quote) for each in service.sites)}"
+    if service.rotated:
+        clauses.append(f"gets a new value of the secret {join_with_and(map(quote, service.rotated))}")
     if forecast := plan.availability.get(service.id):
         reasons = quote(", ".join(forecast.why))
         clauses.append(f"{_AVAILABILITY[forecast.state]} ({reasons})")
     elif service.change is ServiceChange.CHANGED:
-        clauses.append("restarts nothing")
+        clauses.append("no restart is planned")
     elif service.change is ServiceChange.MOVED:
         clauses.append("interrupts the service if it is running")
     return f"{quote(service.id)}: {'; '.join(clauses)}"

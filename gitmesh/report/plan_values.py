@@ -63,11 +63,12 @@ class ValueFilter:
         return replace(change, old=old, new=new)
 
     def detail(self, risk: PlanRisk) -> str:
-        if not risk.is_text:
-            return risk.detail
+        return self.text(risk.detail) if risk.is_text else risk.detail
+
+    def text(self, text: str) -> str:
         from gitmesh.report.masking import mask_credentials  # lazy: the patterns are slow to compile
 
-        return mask_credentials(risk.detail, self._credentials) if self._free_text else OMITTED
+        return mask_credentials(text, self._credentials) if self._free_text else OMITTED
 
     def show(self, difference: Difference) -> ShownDifference:
         old, new = (self._mask(difference, each) for each in (difference.old, difference.new))

@@ -4,16 +4,19 @@ import json
 import os
 from random import Random
 
+import jsonschema
 import pytest
 
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.plan import plan_checkout
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assets import asset
 from gitmesh.core.model import size_limits
 from gitmesh.report.plan import as_json
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.keys import AgeKey
 from tests.cli.commands.test_revocation_races import trust
+from tests.cli.mesh_setup import gitmesh
 from tests.world import NODES, git
 
 pytestmark = pytest.mark.integration
@@ -108,3 +111,27 @@ def test_new_trust_root_is_a_risk_that_names_the_change(world):
     assert {each["kind"] for each in plan["risks"]} == {"trust-changed"}
     changes = [each for each in plan["differences"] if each["scope"] == "trust"]
     assert "carol" in json.dumps(changes)
+
+
+def test_setting_that_only_the_overview_reads_is_deployed(world):
+    for shows_text in (True, False):
+        world.edit("mesh.yaml", ["overview", "free-text"], shows_text)
+        commit = world.commit_push()
+        world.deploy(world.pass_time(1))
+        assert commit in git(world.bare, "log", "-1", "--format=%B", "deploy")
+
+
+@pytest.mark.parametrize("form", ["text", "markdown", "json"])
+def test_plan_includes_the_warnings_that_a_change_introduces(world, form):
+    def planned():
+        return gitmesh("plan", "--repo", world.mesh, "--format", form).stdout
+
+    world.edit(GITEA, ["values", "env.SMTP_PASSWORD"], "sunshine")
+    world.edit(GITEA, ["values", "env.UPLOADS"], "/srv/uploads")
+    shown = planned()
+    assert "secret-exposed" in shown and "host-path-exposed" in shown and "sunshine" not in shown
+    if form == "json":
+        jsonschema.validate(json.loads(shown), json.loads((asset("schemas") / "plan.json").read_text()))
+    world.commit_push()
+    world.deploy(world.pass_time(1))
+    assert "secret-exposed" not in planned()

@@ -32,6 +32,7 @@ TEXTS = [
     f"echo $${{DB_PASSWORD:-{WORD}}}",
     f'{{"client_secret": "{WORD}"}}',
     f"smtp_password: {WORD}",
+    f"machine git.example.org login app password {WORD}",
     f"requirepass {WORD}",
     f"CREATE USER app PASSWORD '{WORD}'",
     f"licence {TOKEN}",
@@ -180,3 +181,15 @@ def test_comment_about_a_thousand_nodes_fits_and_states_each_risk_once():
         above, _, details = comment.partition("<details>")
         assert len(comment) < 65_000 and details.endswith("</details>\n")
         assert above.count("privileged, with") == 1 and "gitmesh plan --verbose" in above
+
+
+def test_short_change_of_a_file_is_shown_inside_a_block_that_it_cannot_close():
+    plan = plan_between(file("one\ntwo\n"), file("one\n```\n@team\n"))
+    above = as_markdown(plan, "").partition("<details>")[0].splitlines()
+    start = above.index("    ````diff")
+    assert above[start:].index("    + @team") < above[start:].index("    ````")
+
+
+def test_summary_names_the_secret_whose_rotation_restarts_a_service():
+    plan = plan_between({}, {"rotations.yaml": {"app@athens.database": 1}})
+    assert {each.id: each.rotated for each in plan.services}["app@athens"] == ("app@athens.database",)

@@ -11,13 +11,14 @@ from msgspec.structs import replace
 from gitmesh.app.checks.check import check_checkout
 from gitmesh.app.checks.edited_tags import edited_tag_warnings
 from gitmesh.app.checks.mesh_warnings import mesh_warnings, replayed_handed_files, reverted_handed_files
+from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.checks.trust_changes import with_trust_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
-from gitmesh.core.resolve.resolver import resolve
+from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision, fetch_deployed
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
@@ -88,9 +89,9 @@ def plan_checkout(
         raise UnresolvedCommitError("head", new, checked.refusals)
     after = checked.resolution
     on_progress("comparing")
-    warnings = mesh_warnings(new, after)
+    warnings = _warnings_of(new, after)
     known = (
-        {(each.subject, each.message) for each in mesh_warnings(old, before)}
+        {(each.subject, each.message) for each in _warnings_of(old, before)}
         if warnings and not old.refused
         else set()
     )
@@ -105,6 +106,10 @@ def plan_checkout(
         published = read_fetched(new.folder, new.mesh.branch)
     plan = with_trust_changes(plan_mesh(before, after, published), old.files, new.files)
     return PlannedChange(old, new, plan, new_warnings)
+
+
+def _warnings_of(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
+    return [*mesh_warnings(checkout, resolution), *plaintext_password_warnings(checkout.mesh)]
 
 
 def _ineffective_handed_files(old: Checkout, new: Checkout) -> dict[str, bytes]:

@@ -77,16 +77,21 @@ def plan(
     record = new.record_note(verbose=verbose)
     match form:
         case "json":
-            click.echo(json.dumps(plan_report.as_json(planned, old.commit, new.commit, old.where)))
+            document = plan_report.as_json(planned, old.commit, new.commit, old.where)
+            if change.warnings:
+                document = refusal_json.with_warnings(document, change.warnings, new.files)
+            click.echo(json.dumps(document))
         case "markdown":
-            click.echo(as_markdown(planned, record, verbose=verbose), nl=False)
+            click.echo(as_markdown(planned, record, verbose=verbose, warnings=change.warnings), nl=False)
         case _ if supports_colour(sys.stdout):
             click.echo(
                 plan_report.as_tree(planned, record, shutil.get_terminal_size().columns, verbose=verbose),
                 nl=False,
             )
         case _:
-            click.echo(plan_report.as_text(planned, record, verbose=verbose), nl=False)
+            click.echo(
+                plan_report.as_text(planned, record, verbose=verbose, warnings=change.warnings), nl=False
+            )
     if change.warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 

@@ -215,6 +215,7 @@ class Record(Struct, frozen=True):
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
     - `removed_backups`: the state of those identities that have no assignment (`core.data.removed_backups`).
     - `tags`: by `MODULE@DIGEST`, the tag of each image with versioned data (`core.resolve.upgrade_digests`).
+    - `overview_free_text`: the setting of mesh.yaml. It changes no declaration, but must be deployed.
     """
 
     assignments: Mapping[str, AssignmentRecord] = field(default_factory=dict)
@@ -234,6 +235,7 @@ class Record(Struct, frozen=True):
     restored: Mapping[str, int] = field(default_factory=dict)
     removed_backups: Mapping[str, RemovedState] = field(default_factory=dict)
     tags: Mapping[str, str] = field(default_factory=dict)
+    overview_free_text: bool = False
 
     def transfers_of(self, identity: str) -> list[RecordedTransfer]:
         """Return an application's open transfer, if any, followed by its reversal."""

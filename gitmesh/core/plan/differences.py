@@ -128,12 +128,17 @@ def _declared_facts(spec: AssignmentSpec) -> Iterator[Fact]:
         contract: replace(each, consumers=(), accounts=None, left={}, purged={})
         for contract, each in spec.provides.items()
     }
+    directories = {
+        name: replace(each, moving=None, moved=False, earlier=None, came=None, unconfirmed=(), left=None)
+        for name, each in spec.directories.items()
+    }
     own = replace(
         spec, provides=provides, connects=(), guards=(), hosts={}, health_hosts={}, bring={}, stamps={},
-        ran_as=(),
+        ran_as=(), directories=directories,
     )  # fmt: skip
     set_by_assignment = {("", key) for key in ("as", "stopped", "outbound", "disposable")}
-    return (each for each in assignment_facts(own) if (each.part, each.key) not in set_by_assignment)
+    facts = (each for each in assignment_facts(own) if (each.part, each.key) not in set_by_assignment)
+    return (each for each in facts if (each.key, each.value) != ("container", "null"))
 
 
 def _secret_facts(side: ServiceSide, lasting: Collection[str]) -> Iterator[Fact]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Set
 from itertools import chain
 
 from msgspec import Struct, field
@@ -31,7 +31,14 @@ from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.plan.availability import Forecast, forecast_availability
 from gitmesh.core.plan.differences import Difference, find_differences
-from gitmesh.core.plan.mesh_risks import data_risks, node_risks, provider_risks, settings_risks, version_risks
+from gitmesh.core.plan.mesh_risks import (
+    data_risks,
+    node_risks,
+    provider_risks,
+    settings_risks,
+    shared_data_risks,
+    version_risks,
+)
 from gitmesh.core.plan.node_plan import (
     AssignmentPlan,
     RequestedVersion,
@@ -46,7 +53,7 @@ from gitmesh.core.plan.public_changes import PublicChange, public_changes
 from gitmesh.core.plan.review import ValueChange, changed_values
 from gitmesh.core.plan.risks import PlanRisk, sort_risks
 from gitmesh.core.plan.service_changes import Snapshot
-from gitmesh.core.plan.service_risks import service_risks
+from gitmesh.core.plan.service_risks import expected_empty, service_risks
 from gitmesh.core.plan.service_sides import DeclaredPart, changed_services
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
 from gitmesh.core.plan.stages import Deployed, RolloutPlan, plan_stages, with_warnings
@@ -57,7 +64,7 @@ from gitmesh.core.resolve.bindings import generation_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
-_EXISTING_DATA_NOTE = "any existing data there stays in use"
+_EXISTING_DATA_NOTE = "unless it already has data"
 _AWAITS_RESTORE = "waits for a restore or `fresh`"
 
 
@@ -203,11 +210,14 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
     """Return the plan with its risks, its summary of each service, and all old and new values."""
     old, new = before.resolution, after.resolution
     services = changed_services(before, after, plan.affected, plan.moved)
-    added = {each.id for each in services if each.old is None}
+    added = {subject for each in services for subject in expected_empty(each)}
+    of_services = [risk for each in services for risk in service_risks(each, plan.renamed)]
+    rotated = _rotations_by_reader(plan.secrets)
     risks = chain(
         data_risks(chain(*plan.nodes.values()), plan.kept, added),
         version_risks(plan.values),
-        *(service_risks(each, plan.renamed) for each in services),
+        of_services,
+        shared_data_risks(new, of_services),
         provider_risks(new, plan.availability),
         settings_risks(old, new, plan.renamed),
         node_risks(old.mesh, new.mesh, plan.renamed),
@@ -215,9 +225,17 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
     return replace(
         plan,
         risks=sort_risks(risks),
-        services=tuple(map(summarise_service, services)),
+        services=tuple(summarise_service(each, rotated.get(each.id, ())) for each in services),
         differences=find_differences(old, new, services, plan.renamed),
     )
+
+
+def _rotations_by_reader(secrets: Iterable[SecretPlan]) -> dict[str, list[str]]:
+    rotated: dict[str, list[str]] = {}
+    for each in secrets:
+        for reader in each.readers if each.step.verb is Verb.ROTATE_SECRET else ():
+            rotated.setdefault(reader, []).append(each.step.subject)
+    return rotated
 
 
 def _served_assignments(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> set[str]:

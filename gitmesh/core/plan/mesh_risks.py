@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import product
 
 from msgspec.structs import astuple
 
-from gitmesh.core.model.ids import assignment_of, renamed_id
+from gitmesh.core.model.format_versions import FIRST_RELEASE, is_strict
+from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh, Node, RotationMode
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.availability import Availability, Forecast
@@ -37,10 +40,11 @@ _DATA_STEPS = {
 def data_risks(
     plans: Iterable[AssignmentPlan], kept: Iterable[Step], added: Collection[str]
 ) -> Iterator[PlanRisk]:
-    """Yield a risk for each step that affects data. That an `added` service starts empty is none."""
+    """Yield a risk for each step that affects data. It is none that something `added` starts empty."""
     stated = set()
     for step in kept:
-        is_expected = step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) in added
+        is_added = step.subject in added or assignment_of(step.subject) in added
+        is_expected = step.verb is Verb.BEGIN_EMPTY and is_added
         if step.verb in _DATA_STEPS and not is_expected:
             stated.add((_DATA_STEPS[step.verb], step.subject))
             yield PlanRisk(_DATA_STEPS[step.verb], step.subject, ", ".join(step.why))
@@ -66,7 +70,22 @@ def provider_risks(new: Resolution, availability: Mapping[str, Forecast]) -> Ite
         if binding.by in interrupted and binding.by != id_:
             consumers.setdefault(binding.by, set()).add(id_)
     for provider, ids in consumers.items():
-        yield PlanRisk(RiskKind.PROVIDER_INTERRUPTED, provider, first_and_more(sorted(ids), 3))
+        yield PlanRisk(RiskKind.PROVIDER_INTERRUPTED, provider, first_and_more(sorted(ids), 6))
+
+
+def shared_data_risks(new: Resolution, risks: Iterable[PlanRisk]) -> Iterator[PlanRisk]:
+    """Yield the other services whose directories overlap a path to which `risks` give access."""
+    by_node: dict[str, list[PlanRisk]] = {}
+    for risk in risks:
+        if risk.kind in (RiskKind.HOST_READ, RiskKind.HOST_WRITE):
+            by_node.setdefault(node_of(risk.subject), []).append(risk)
+    for id_, owner in new.mesh.assignments.items() if by_node else ():
+        for risk, place in product(by_node.get(owner.node, ()), new.record.of(id_).places.values()):
+            overlaps = is_at_or_below(place, risk.detail) or is_at_or_below(risk.detail, place)
+            if overlaps and risk.subject != id_:
+                crosses = new.mesh.assignments[risk.subject].environment != owner.environment
+                whose = f"{id_} in {owner.environment}" if crosses else id_
+                yield PlanRisk(RiskKind.OTHER_DATA, risk.subject, whose)
 
 
 def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str]) -> Iterator[PlanRisk]:
@@ -78,6 +97,8 @@ def settings_risks(old: Resolution, new: Resolution, renamed: Mapping[str, str])
         yield PlanRisk(RiskKind.ISOLATION_ON if is_enforced else RiskKind.ISOLATION_OFF, new.mesh.name)
     if new.mesh.overview_free_text and not old.mesh.overview_free_text:
         yield PlanRisk(RiskKind.OVERVIEW_TEXT, new.mesh.name)
+    if is_strict(old.mesh.gitmesh) and not is_strict(new.mesh.gitmesh):
+        yield PlanRisk(RiskKind.RULES_RELAXED, new.mesh.name, new.mesh.gitmesh or FIRST_RELEASE)
     for seat, holder in old.holders.items():
         if renamed_id(holder, renamed) != new.holders.get(seat):
             yield PlanRisk(RiskKind.SEAT_MOVED, seat, f"{holder} → {new.holders.get(seat, 'nobody')}")
@@ -140,6 +161,8 @@ def _risks_of_node(name: str, old: Node | None, new: Node | None) -> Iterator[Pl
         if old is not None and old.state != "revoked":
             yield PlanRisk(RiskKind.NODE_REVOKED, name)
         return
+    if was_member and not new.is_member:
+        yield PlanRisk(RiskKind.NODE_REVOKED, name)
     if (new.is_member and not was_member) or (new.enrol and new.enrol != (old and old.enrol)):
         yield PlanRisk(RiskKind.NODE_JOINS, name)
     if old is None:

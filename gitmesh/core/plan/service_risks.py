@@ -35,7 +35,7 @@ def service_risks(sides: ServiceSides, renamed: Mapping[str, str]) -> Iterator[P
         return
     # On another node, the same privileges expose another machine.
     stays = old is not None and renamed.get(old.assignment.node, old.assignment.node) == new.assignment.node
-    gained = set(_privileges(id_, new.spec)) - set(_privileges(id_, old.spec) if old and stays else ())
+    gained = set(_privileges(id_, new)) - set(_privileges(id_, old) if old and stays else ())
     yield from gained
     yield from set(_permissions(id_, new)) - set(_permissions(id_, old) if old else ())
     # An unused grant lets a later version of the module take the privilege.
@@ -44,13 +44,27 @@ def service_risks(sides: ServiceSides, renamed: Mapping[str, str]) -> Iterator[P
             yield PlanRisk(RiskKind.GRANTED, id_, grant)
     if old is not None:
         yield from _edited_host_jobs(id_, old.spec, new.spec)
+        yield from _lost_restrictions(id_, old.spec, new.spec)
         yield from _replaced_images(id_, old.spec, new.spec)
         yield from _widened_access(id_, old, new)
         yield from _lost_availability(id_, old, new)
 
 
-def _privileges(id_: str, spec: AssignmentSpec) -> Iterator[PlanRisk]:
+def expected_empty(sides: ServiceSides) -> list[str]:
+    """Return a new service, or the new requirements of one. If one was also removed, it may be a rename."""
+    old, new = sides.old, sides.new
+    if old is None:
+        return [sides.id]
+    if new is None or old.bindings.keys() - new.bindings.keys():
+        return []
+    return [f"{sides.id}.{name}" for name in new.bindings.keys() - old.bindings.keys()]
+
+
+def _privileges(id_: str, side: ServiceSide) -> Iterator[PlanRisk]:
     """Yield everything that the service can do on its node beyond an ordinary container."""
+    spec = side.spec
+    for name in spec.directories.keys() & side.assignment.place.keys():
+        yield PlanRisk(RiskKind.HOST_WRITE, id_, spec.directories[name].location)
     for job in spec.jobs.values():
         if job.where == "host":
             yield PlanRisk(RiskKind.HOST_JOB, id_, format_command(job.spec.command), is_text=True)
@@ -92,6 +106,24 @@ def _edited_host_jobs(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Ite
     for name, job in new.jobs.items():
         if job.where == "host" and job.spec != old.jobs.get(name, job).spec:
             yield PlanRisk(RiskKind.HOST_JOB, id_, format_command(job.spec.command), is_text=True)
+
+
+def _lost_restrictions(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[PlanRisk]:
+    for name in old.containers.keys() & new.containers.keys():
+        before, after = old.containers[name], new.containers[name]
+        if _may_run_as_root(after) and not _may_run_as_root(before):
+            yield PlanRisk(RiskKind.ROOT_USER, id_, name)
+        kept_before, kept = (each.plain.get("keep-capabilities") for each in (before, after))
+        if kept_before is None:
+            continue
+        if kept is None:
+            yield PlanRisk(RiskKind.DEFAULT_CAPABILITIES, id_, name)
+        else:
+            yield from (PlanRisk(RiskKind.CAPABILITIES, id_, each) for each in {*kept} - {*kept_before})
+
+
+def _may_run_as_root(container: ContainerSpec) -> bool:
+    return (container.user or "0").partition(":")[0] in ("0", "root")
 
 
 def _added_ranges(old: Iterable[str], new: Iterable[str]) -> list[str]:

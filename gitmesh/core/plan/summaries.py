@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import StrEnum
 
 from msgspec import Struct
@@ -35,7 +36,7 @@ class ServiceSummary(Struct, frozen=True):
 
     `texts` has its free-text values by key. They are not for display: if one looks like a credential, it must
     also be masked wherever the module has inserted it. `chosen` names the variables and limits that an
-    operator sets.
+    operator sets, and `rotated` the secrets that get a new value.
     """
 
     id: str
@@ -44,16 +45,19 @@ class ServiceSummary(Struct, frozen=True):
     sites: tuple[PublicSite, ...] = ()
     texts: frozenset[tuple[str, str]] = frozenset()
     chosen: frozenset[str] = frozenset()
+    rotated: tuple[str, ...] = ()
 
 
-def summarise_service(sides: ServiceSides) -> ServiceSummary:
+def summarise_service(sides: ServiceSides, rotated: Iterable[str]) -> ServiceSummary:
     present = [each for each in (sides.old, sides.new) if each is not None]
     facts = (fact for side in present for fact in operator_facts(side.reader, side.bindings))
     texts = {(each.key, each.value) for each in facts if each.is_text}
     change = _classify_change(sides)
     was = present[0].assignment.id if change is ServiceChange.MOVED else ""
     chosen = frozenset(each.key.name for each in settings_of(present[-1].reader.mesh, present[-1].assignment))
-    return ServiceSummary(sides.id, change, was, sites_of(present[-1]), frozenset(texts), chosen)
+    return ServiceSummary(
+        sides.id, change, was, sites_of(present[-1]), frozenset(texts), chosen, tuple(rotated)
+    )
 
 
 def _classify_change(sides: ServiceSides) -> ServiceChange:

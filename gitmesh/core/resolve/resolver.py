@@ -156,7 +156,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     )
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
-    versioned = with_tags(mesh, versioned)
+    versioned = replace(with_tags(mesh, versioned), overview_free_text=mesh.overview_free_text)
     versioned = with_release_images(mesh, renamed_record, versioned)
     versioned = with_former_ports(on_todays_nodes, versioned, names if moved else {})
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)

@@ -150,6 +150,8 @@ def _keep_seat_fix(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fi
     module, _, node = before.partition("@")
     if before not in mesh.assignments and module == holder.module:
         return Fix(f"keep the seat on {node}", f"gitmesh move {holder.id} {node}")
+    if seat == "mesh-vault" and node == holder.node:  # a node can run only one vault
+        return Fix(f"delete {holder.at.file}, and restore assignments/{node}/{module}.yaml with its `holds`")
     holds = before in mesh.assignments and seat in mesh.assignments[before].holds
     return Fix(
         f"to keep the seat with {before}, remove `{seat}` from `holds` in {holder.at.file}",
@@ -207,4 +209,6 @@ def fill_seat_fixes(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
             Fix(f"assign `{name}`, which can hold the seat", f"gitmesh assign {name} {node} --hold {seat}")
             for name in eligible
         )
+    if seat == "mesh-broker":
+        return (Fix("add the bundled message broker", "gitmesh add rabbitmq"),)
     return (Fix(f"no module of this mesh declares `{seat}` in its `seats`; add one that does"),)

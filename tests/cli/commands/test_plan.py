@@ -470,7 +470,7 @@ def test_markdown_is_bounded_and_safely_fenced() -> None:
 def test_unchanged_assignments_are_marked() -> None:
     cause = SharedChange("contracts/a.yaml", (AffectedAssignment("a@athens", "provides it"),))
     shown = as_text(MeshPlan({}, causes=(cause,)), "empty")
-    assert "    a@athens provides it: nothing changes\n" in f"  {shown}"
+    assert "    a@athens provides it: no steps\n" in f"  {shown}"
     said_ = as_json(MeshPlan({}, causes=(cause,)), None, None, "empty")
     assert said_["causes"][0]["touches"][0]["changes"] is False
 
@@ -496,7 +496,7 @@ def test_markdown_leads_with_risks_and_collapses_the_steps(mesh: Path) -> None:
     new = new.replace("requires:", "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}")
     write_mesh(mesh, {GITEA: new + "    mounts: {/data: data}\n"})
     above, _, below = plan(mesh, "HEAD", "--format", "markdown").output.partition("<details>")
-    order = ["gitea@athens.data", "gitea:2.0.1", "https://git.example.org", "`no` → `yes`"]
+    order = ["gitea:2.0.1", "https://git.example.org", "`no` → `yes`"]
     assert sorted(order, key=above.index) == order
     assert "recreate gitea" in below and "recreate" not in above
 

@@ -42,7 +42,7 @@ def test_plan_names_previous_owner_of_reused_path(world):
     run(world, "unassign", "vaultwarden", "athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
     plan = gitmesh("plan", "--repo", world.mesh).output
-    assert "was vaultwarden@athens.data" in plan and "any existing data there stays in use" not in plan
+    assert "was vaultwarden@athens.data" in plan and "unless it already has data" not in plan
 
 
 def test_unassign_does_not_free_source_of_pending_move(world):

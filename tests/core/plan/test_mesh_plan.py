@@ -178,7 +178,7 @@ def test_adopted_data_is_not_reported_as_empty():
     adopted = f"place: {{files: /srv/old}}\nfrom: {{database: {source}}}\n{INITIAL[GITEA]}"
     found, _ = planned(resolved({**REST, **release}), {**INITIAL, **release, GITEA: adopted})
     assert [(each.verb, each.subject, each.why[-1]) for each in found.kept] == [
-        (Verb.BEGIN_EMPTY, "gitea@athens.files", "any existing data there stays in use"),
+        (Verb.BEGIN_EMPTY, "gitea@athens.files", "unless it already has data"),
         (Verb.MOVE_DATA, "gitea@athens.database", "waits until the data is copied"),
     ]
 
@@ -213,7 +213,7 @@ def test_retained_data_is_not_reported_as_empty() -> None:
     module = INITIAL[MODULE].replace("  database:", "  store:").replace("${database:", "${store:")
     assert not planned(begun, {**files, MODULE: module})[0].kept, "the database is called as before"
     fresh, _ = planned(begun, {**files, GITEA: f"fresh: [database, files]\n{INITIAL[GITEA]}"})
-    assert [each.why[-1] for each in fresh.kept] == 2 * ["any existing data there stays in use"]
+    assert [each.why[-1] for each in fresh.kept] == 2 * ["unless it already has data"]
 
 
 @pytest.mark.rule("G2", "G8")

@@ -58,8 +58,34 @@ CASES = {
         [("host-job", "fstrim")],
     ),
     "narrower range": (ROUTED, route_values(allow=["192.0.2.0/25"]), []),
-    "root directory": ({}, access("write", "/"), [("host-write", "/")]),
-    "other data": ({}, access("read", "/var/lib/mesh/agent"), [("host-read", "/var/lib/mesh/agent")]),
+    "root directory": ({}, access("write", "/"), [("other-data", "agent@athens"), ("host-write", "/")]),
+    "chosen directory": (
+        {},
+        {ASSIGNMENT: {"place": {"data": "/root/.ssh"}}},
+        [("data-moved", "app@athens.data"), ("host-write", "/root/.ssh")],
+    ),
+    "restrictions": (
+        container(**{"user": "1000:1000", "keep-capabilities": []}),
+        container(**{"user": None, "keep-capabilities": None}),
+        [("default-capabilities", "helper"), ("root-user", "helper")],
+    ),
+    "kept capability": (
+        container(**{"keep-capabilities": []}),
+        container(**{"keep-capabilities": ["SETUID"]}),
+        [("capabilities", "SETUID")],
+    ),
+    "older format": (
+        {"mesh.yaml": {"gitmesh": "0.5.0"}},
+        {"mesh.yaml": {"gitmesh": "0.4.0"}},
+        [("rules-relaxed", "0.4.0")],
+    ),
+    "no keys": ({}, {"nodes/thebes.yaml": {"keys": None}}, [("node-revoked", "thebes")]),
+    "first use of a directory": ({ASSIGNMENT: {"uses": []}}, {ASSIGNMENT: {"uses": ["extra"]}}, []),
+    "other data": (
+        {},
+        access("read", "/var/lib/mesh/agent"),
+        [("other-data", "agent@athens"), ("host-read", "/var/lib/mesh/agent")],
+    ),
     "host job": (
         {},
         {APP: {"jobs": {"trim": {"at": "daily", "host": ["fstrim", "-a"]}}}},
