@@ -5,7 +5,7 @@ Text from the repository appears only in code spans and blocks that it cannot cl
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Sequence
 
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.plan.differences import Difference
@@ -45,7 +45,7 @@ def as_markdown(
         f"**gitmesh plan:** {risks}{heading(plan)}\n",
         _titled("Risks", _risk_lines(plan, values)),
         _titled("New warnings", _fit(warned, _WARNING_CHARS, "warning")),
-        _titled("Changes", _fit(_summary_entries(plan, summaries, values), _SUMMARY_CHARS, "change")),
+        _titled("Changes", _summary_lines(plan, summaries, values)),
     ]
     above = "\n".join(filter(None, blocks))
     details = detail_lines(plan, record, verbose=verbose)
@@ -64,21 +64,32 @@ def _risk_lines(plan: MeshPlan, values: ValueFilter) -> list[str]:
     return _fit(lines, _RISK_CHARS, "risk")
 
 
-def _summary_entries(plan: MeshPlan, summaries: Iterable[Summary], values: ValueFilter) -> Iterator[str]:
-    for summary in summaries:
-        shown = _main_differences(summary)[:_MAX_VALUES]
-        below = [_difference_entry(summary, values.show(each)) for each in shown]
-        if hidden := len(summary.differences) - len(shown):
-            below.append(f"{pluralize(hidden, 'more value')} in the details")
-        if summary.alike:
-            below.append(describe_alike(summary, _quote))
-        yield "\n  - ".join([f"- {describe_summary(plan, summary, _quote)}", *below])
+def _summary_lines(plan: MeshPlan, summaries: Sequence[Summary], values: ValueFilter) -> list[str]:
+    """Show less of each summary until all fit: first drop the lines of files, then the values."""
+    entries: list[str] = []
+    for most_values, most_lines in ((_MAX_VALUES, _MAX_DIFF_LINES), (_MAX_VALUES, 0), (1, 0), (0, 0)):
+        entries = [_summary_entry(plan, each, values, most_values, most_lines) for each in summaries]
+        if sum(len(each) + 1 for each in entries) <= _SUMMARY_CHARS:
+            break
+    return _fit(entries, _SUMMARY_CHARS, "change")
 
 
-def _difference_entry(summary: Summary, shown: ShownDifference) -> str:
+def _summary_entry(
+    plan: MeshPlan, summary: Summary, values: ValueFilter, most_values: int, most_lines: int
+) -> str:
+    shown = _main_differences(summary)[:most_values]
+    below = [_difference_entry(summary, values.show(each), most_lines) for each in shown]
+    if hidden := len(summary.differences) - len(shown):
+        below.append(f"{pluralize(hidden, 'more value')} in the details")
+    if summary.alike:
+        below.append(describe_alike(summary, _quote))
+    return "\n  - ".join([f"- {describe_summary(plan, summary, _quote)}", *below])
+
+
+def _difference_entry(summary: Summary, shown: ShownDifference, most_lines: int) -> str:
     """Return a difference, with its changed lines if they are few."""
     line = describe_difference(summary, shown, _quote)
-    if not 0 < len(shown.lines) <= _MAX_DIFF_LINES:
+    if not 0 < len(shown.lines) <= most_lines:
         return line
     changed = [safe(_shorten(each)) for each in shown.lines]
     fence = fence_for("\n".join(changed))

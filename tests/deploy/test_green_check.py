@@ -124,14 +124,16 @@ def test_setting_that_only_the_overview_reads_is_deployed(world):
 @pytest.mark.parametrize("form", ["text", "markdown", "json"])
 def test_plan_includes_the_warnings_that_a_change_introduces(world, form):
     def planned():
-        return gitmesh("plan", "--repo", world.mesh, "--format", form).stdout
+        return gitmesh("plan", "--repo", world.mesh, "--format", form)
 
     world.edit(GITEA, ["values", "env.SMTP_PASSWORD"], "sunshine")
-    world.edit(GITEA, ["values", "env.UPLOADS"], "/srv/uploads")
-    shown = planned()
+    world.edit(GITEA, ["values", "env.HOOK_TOKEN"], "/hooks/9f8e7d6c5b4a39281706f5e4")
+    result = planned()
+    shown = result.stdout
+    assert "9f8e7d6c" not in result.output
     assert "secret-exposed" in shown and "host-path-exposed" in shown and "sunshine" not in shown
     if form == "json":
         jsonschema.validate(json.loads(shown), json.loads((asset("schemas") / "plan.json").read_text()))
     world.commit_push()
     world.deploy(world.pass_time(1))
-    assert "secret-exposed" not in planned()
+    assert "secret-exposed" not in planned().stdout

@@ -193,3 +193,10 @@ def test_short_change_of_a_file_is_shown_inside_a_block_that_it_cannot_close():
 def test_summary_names_the_secret_whose_rotation_restarts_a_service():
     plan = plan_between({}, {"rotations.yaml": {"app@athens.database": 1}})
     assert {each.id: each.rotated for each in plan.services}["app@athens"] == ("app@athens.database",)
+
+
+def test_changed_lines_never_displace_the_summary_of_a_service():
+    text = f"{'word ' * 30}\n" * 15
+    plan = plan_between({}, container(files={f"/etc/{number}": {"text": text} for number in range(8)}))
+    above = as_markdown(plan, "").partition("<details>")[0]
+    assert "app@athens" in above and "/etc/7" in above

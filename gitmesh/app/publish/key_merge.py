@@ -35,7 +35,7 @@ def _apply(blob: bytes, edits: KeyEdits) -> bytes:
 
 def _differences(old: Json, new: Json, keys: tuple[str, ...]) -> KeyEdits:
     """A missing map counts as empty, so that two people can both add its first key."""
-    if old == new:
+    if repr(old) == repr(new):  # unlike `==`, this tells 1 from true
         return {}
     old_map: Json = {} if old is None else old
     new_map: Json = {} if new is None else new

@@ -111,7 +111,7 @@ def _edited_host_jobs(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Ite
 def _lost_restrictions(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[PlanRisk]:
     for name in old.containers.keys() & new.containers.keys():
         before, after = old.containers[name], new.containers[name]
-        if _may_run_as_root(after) and not _may_run_as_root(before):
+        if _user_rank(after) > _user_rank(before):
             yield PlanRisk(RiskKind.ROOT_USER, id_, name)
         kept_before, kept = (each.plain.get("keep-capabilities") for each in (before, after))
         if kept_before is None:
@@ -122,8 +122,11 @@ def _lost_restrictions(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> It
             yield from (PlanRisk(RiskKind.CAPABILITIES, id_, each) for each in {*kept} - {*kept_before})
 
 
-def _may_run_as_root(container: ContainerSpec) -> bool:
-    return (container.user or "0").partition(":")[0] in ("0", "root")
+def _user_rank(container: ContainerSpec) -> int:
+    """Order the users by privilege: an ordinary one, the image's default, which may be root, and root."""
+    if not container.user:
+        return 1
+    return 2 if container.user.partition(":")[0] in ("0", "root") else 0
 
 
 def _added_ranges(old: Iterable[str], new: Iterable[str]) -> list[str]:

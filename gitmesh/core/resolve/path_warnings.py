@@ -33,13 +33,12 @@ def unmounted_path_warnings(resolution: Resolution) -> Iterator[Refusal]:
         if (consumer.module, at) in checked:
             continue
         checked.add((consumer.module, at))
-        for variable, path in sorted(set(_unmounted_paths(resolution, binding))):
-            # A Base64 secret can look like a path, and secrets are never echoed (C10).
-            shown = f"the path {path}" if path.islower() else "a path"
+        # The path is not shown, because a secret can look like one (C10).
+        for variable in sorted(set(_variables_with_unmounted_paths(resolution, binding))):
             yield Refusal(
                 Code.HOST_PATH_EXPOSED,
                 f"{consumer.id}.{requirement.name}",
-                f"`{variable}` gets {shown} outside the container's mounts, so data written there is lost",
+                f"`{variable}` gets a path outside the container's mounts, so data written there is lost",
                 at.of_value(),
                 answers=(
                     Fix("choose a path inside a mount, or add a mount for it to the module"),
@@ -48,8 +47,8 @@ def unmounted_path_warnings(resolution: Resolution) -> Iterator[Refusal]:
             )
 
 
-def _unmounted_paths(resolution: Resolution, value: Binding) -> Iterator[tuple[str, str]]:
-    """Yield (variable, path) for each path that contains the operator's `value` and is in no mount."""
+def _variables_with_unmounted_paths(resolution: Resolution, value: Binding) -> Iterator[str]:
+    """Yield each variable with a path that contains the operator's `value` and is in no mount."""
     module = configured_module(resolution.mesh, value.consumer)
     jobs = module.jobs.values()
     runs = [(each, each) for each in module.containers.values()]
@@ -62,7 +61,7 @@ def _unmounted_paths(resolution: Resolution, value: Binding) -> Iterator[tuple[s
         for variable, text in _variables_reading(resolution, container, value):
             for path in named_paths(text):
                 if innermost_folder(normalise_path(path), known) is None:
-                    yield variable, path
+                    yield variable
 
 
 def _known_paths(resolution: Resolution, assignment: Assignment, container: Container) -> Iterator[str]:

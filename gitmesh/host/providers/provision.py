@@ -447,7 +447,11 @@ class _ProvisionedConsumer(Struct, frozen=True):
             self.provision.mark_rejected(refused)
             self._record_wait()
         except ResourceGoneError as gone:
-            self._record_missing(str(gone))
+            answers = self._latest_answers()
+            if answers != consumer.answered:  # the program may need a withheld field to find the resource
+                self._reject_answer(answer_problem(self.schemas, answers) or "it has unlisted fields", {})
+            else:
+                self._record_missing(str(gone))
         except RejectedError as rejected:
             self._record_failure(
                 f"refused {'this consumer' if self.secret is None else 'the login'}: {rejected}"
@@ -656,7 +660,11 @@ class _ProvisionedConsumer(Struct, frozen=True):
     def _reject_answer(self, problem: str, answers: Answers) -> None:
         """Withdraw the answer, but store the valid fields of `answers`, which may identify the resource."""
         merged = {**self._latest_answers(), **valid_fields(self.schemas, answers)}
-        self.provision.provided.served[self._resource_key()] = self._rejected_record(merged)
+        record = self._rejected_record(merged)
+        if self.value is None or not self._is_issued():
+            # The consumer has not used a new resource, so a fixed program may create it again.
+            record = replace(record, begun=record.begun - self.for_adapter().begins)
+        self.provision.provided.served[self._resource_key()] = record
         self._report_invalid_answer(problem)
 
     def _report_invalid_answer(self, problem: str) -> None:
@@ -781,7 +789,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
     def _stored_problem(self) -> str:
         """Return the problem of an earlier pull's answer, with the ways to have it replaced."""
         problem = answer_problem(self.schemas, self._latest_answers()) or "it had invalid or unlisted fields"
-        return f"{problem}; to replace the answer, deploy a fixed provisioner or rotate {self.consumer.to}"
+        return f"{problem}; to replace the answer, fix the provisioner, then rotate {self.consumer.to}"
 
 
 def confirms_value(confirm: Confirm, value: SecretValue) -> bool:

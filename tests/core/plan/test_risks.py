@@ -69,6 +69,7 @@ CASES = {
         container(**{"user": None, "keep-capabilities": None}),
         [("default-capabilities", "helper"), ("root-user", "helper")],
     ),
+    "root": ({}, container(user="0:0"), [("root-user", "helper")]),
     "kept capability": (
         container(**{"keep-capabilities": []}),
         container(**{"keep-capabilities": ["SETUID"]}),

@@ -181,3 +181,23 @@ def test_an_invalid_field_does_not_drop_the_valid_ones(tmp_path):
     assert node.record.answered == {"space": "first"}
     reuse = f'{REUSE}; cp "$2/answered/space" "$2/answer/space"'
     assert node.pull(declaration, reuse) == ([], {"id": VALID, "space": "first"})
+
+
+FIND_BY_ID = f'[ -f "$2/answered/id" ] || [ "$(cat "$2/begins")" = yes ] || exit 66; {REUSE}'
+
+
+def test_a_withheld_id_is_not_reported_as_lost_data(tmp_path):
+    node = DeskNode(tmp_path)
+    node.pull(declare(), FIND_BY_ID)
+    for _ in range(2):
+        [(subject, _)], published = node.pull(declare(narrow=True), FIND_BY_ID)
+        assert (subject, published) == (DESK, None) and not node.record.gone
+    assert node.pull(declare(), FIND_BY_ID) == ([], {"id": VALID})
+
+
+def test_a_resource_whose_first_answer_was_invalid_may_be_created_again(tmp_path):
+    node = DeskNode(tmp_path)
+    for _ in range(2):
+        assert node.pull(declare(), FAULTS[0][0])[0]
+    assert node.pull(declare(fixed=True), FIND_BY_ID) == ([], {"id": VALID})
+    assert not node.record.may_create(0, moved=False)
