@@ -37,15 +37,22 @@ _UNNAMED = (
     *patterns.LOGINS,
     *(each for _, each in patterns.ISSUED),
     re.compile(rf"://[^:/@\s]*:(?P<value>{URL_CREDENTIAL})@"),
+    re.compile(r"://[^:/@\s]*:(?![0-9]+[/?,])(?P<value>\S+)@"),  # a password with unescaped delimiters
+    re.compile(r"\bldap[a-z]+\b[^|;&\n]* -w ?(?P<value>'[^']*'|\S+)"),
     re.compile(r"\b(?:machine|login)\s+\S+\s+password\s+(?P<value>\S+)"),  # .netrc
     re.compile(r"(?i)\b(?:Bearer|Basic) +(?P<value>[\w.+/=~-]{8,})"),
     re.compile(r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----\n?(?P<value>.*?)(?:\n?-----END|\Z)"),
 )
+_LOGIN_NAME = re.compile(r"(?i)(?:auth|users?|logins?|accounts?|credentials?)$")
+_LOGIN_PAIR = re.compile(r"""["']?(?![0-9]+:[0-9]+$)[\w.@-]+[:/][^\s/\0$]""")
+"""`user:password` or `user/password`, but neither a URL nor `UID:GID`."""
 _Span = tuple[int, int]
 
 
 def looks_secret(name: str, value: str) -> bool:
     """Return whether `name` says that `value` is a credential."""
+    if _LOGIN_NAME.search(name) and _LOGIN_PAIR.match(value):
+        return True
     return not _HOLE.fullmatch(value) and is_secret(re.sub(r"\W", "_", name), value)
 
 

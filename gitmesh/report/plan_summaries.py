@@ -98,6 +98,8 @@ def describe_summary(plan: MeshPlan, summary: Summary, quote: Quote = str) -> st
     if forecast := plan.availability.get(service.id):
         reasons = quote(", ".join(forecast.why))
         clauses.append(f"{_AVAILABILITY[forecast.state]} ({reasons})")
+    elif service.is_stopped and service.change not in (ServiceChange.STOPPED, ServiceChange.REMOVED):
+        clauses.append("stays stopped")
     elif service.change is ServiceChange.CHANGED:
         clauses.append("no restart is planned")
     elif service.change is ServiceChange.MOVED:

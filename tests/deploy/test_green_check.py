@@ -8,7 +8,7 @@ import jsonschema
 import pytest
 
 from gitmesh.app.checks.check import check_checkout
-from gitmesh.app.checks.plan import plan_checkout
+from gitmesh.app.checks.plan import plan_checkout, plan_revisions
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.core.model import size_limits
@@ -108,7 +108,7 @@ def test_new_trust_root_is_a_risk_that_names_the_change(world):
     key = AgeKey.generate().public_text
     trust(world, "join", "carol", key)
     plan = as_json(plan_checkout(open_mesh(world.mesh).fetched(), None).plan, None, None, "")
-    assert {each["kind"] for each in plan["risks"]} == {"trust-changed"}
+    assert [(each["kind"], "carol" in each["detail"]) for each in plan["risks"]] == [("recovery-keys", True)]
     changes = [each for each in plan["differences"] if each["scope"] == "trust"]
     assert "carol" in json.dumps(changes)
 
@@ -137,3 +137,22 @@ def test_plan_includes_the_warnings_that_a_change_introduces(world, form):
     world.commit_push()
     world.deploy(world.pass_time(1))
     assert "secret-exposed" not in planned().stdout
+
+
+def test_warning_of_the_deployed_commit_is_not_new(world):
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    world.write("modules/tool/module.yaml", "module: tool\njobs: {trim: {at: daily, host: [fstrim]}}\n")
+    world.write("assignments/athens/tool.yaml", "")
+    assert "grant-missing" in [each.code for each in plan_revisions(world.mesh, None, None, print).warnings]
+    world.commit_push()
+    assert not world.deploy(world.pass_time(1)).refusals
+    assert not plan_revisions(world.mesh, None, None, print).warnings
+
+
+def test_plan_warns_if_it_would_undo_commits_that_only_the_base_has(world):
+    world.edit(GITEA, ["values", "env.THEIRS"], 1)
+    world.commit_push()
+    assert not gitmesh("plan", "--repo", world.mesh, "HEAD^", "HEAD").stderr
+    git(world.mesh, "checkout", "--quiet", "-b", "behind", "HEAD^")
+    git(world.mesh, "commit", "--quiet", "--allow-empty", "-m", "Ours")
+    assert "git rebase" in gitmesh("plan", "--repo", world.mesh, "origin/main", "HEAD").stderr

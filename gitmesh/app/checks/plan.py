@@ -14,12 +14,15 @@ from gitmesh.app.checks.mesh_warnings import mesh_warnings, replayed_handed_file
 from gitmesh.app.checks.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.checks.trust_changes import with_trust_changes
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision, fetch_deployed
+from gitmesh.repo.git.run import query_git
+from gitmesh.report.safe import safe
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
 
@@ -61,7 +64,19 @@ def plan_revisions(
         fetch_deployed(new.folder, new.mesh.branch)
     if base is None and head is None:
         new = merge_with_deployed(new)
-    return plan_checkout(new, base, on_progress)
+    change = plan_checkout(new, base, on_progress)
+    if base and _have_diverged(change.base, change.head):
+        undone = f"`{base}` has commits that this branch lacks, so the plan shows them as undone"
+        warn(safe(f"warning: {undone}; omit both commits, or run: git rebase {base}"))
+    return change
+
+
+def _have_diverged(base: Checkout, head: Checkout) -> bool:
+    """Return whether each side has commits that the other lacks."""
+    commits = query_git(
+        head.folder, "rev-list", "--left-right", "--count", f"{base.commit}...{head.commit or 'HEAD'}"
+    )
+    return commits.returncode == 0 and all(map(int, commits.stdout.split()))
 
 
 def plan_checkout(
@@ -90,6 +105,8 @@ def plan_checkout(
     after = checked.resolution
     on_progress("comparing")
     warnings = _warnings_of(new, after)
+    if {each.code for each in warnings} & {each.code for each in after.warnings}:
+        before = replace(before, warnings=old.resolve()[0].warnings)  # these need the skipped validation
     known = (
         {(each.subject, each.message) for each in _warnings_of(old, before)}
         if warnings and not old.refused

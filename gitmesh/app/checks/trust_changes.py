@@ -12,6 +12,11 @@ from gitmesh.core.plan.risks import PlanRisk, RiskKind, sort_risks
 from gitmesh.repo.load.roots import PENDING_ROOT_PATH, newest_root_blob
 
 _Files = Mapping[str, bytes]
+_KEY_HOLDERS = {
+    "root": RiskKind.ROOT_SIGNERS,
+    "approver": RiskKind.APPROVERS,
+    "recovery": RiskKind.RECOVERY_KEYS,
+}
 
 
 def with_trust_changes(plan: MeshPlan, old: _Files, new: _Files) -> MeshPlan:
@@ -20,14 +25,16 @@ def with_trust_changes(plan: MeshPlan, old: _Files, new: _Files) -> MeshPlan:
     differences = [*_compare_roots("trust root", current, newest, new)]
     if pending != old.get(PENDING_ROOT_PATH):
         differences += _compare_roots("pending trust root", newest, pending, new)
-    risks = [
-        PlanRisk(RiskKind.TRUST_CHANGED, each.subject, each.key)
-        for each in differences
-        if each.key != "version"
-    ]
+    risks = [_trust_risk(each) for each in differences if each.key != "version"]
     return replace(
         plan, differences=(*plan.differences, *differences), risks=sort_risks([*plan.risks, *risks])
     )
+
+
+def _trust_risk(difference: Difference) -> PlanRisk:
+    if kind := _KEY_HOLDERS.get(difference.key):
+        return PlanRisk(kind, difference.subject, difference.new or "none")
+    return PlanRisk(RiskKind.TRUST_CHANGED, difference.subject, difference.key)
 
 
 def _compare_roots(subject: str, old: bytes | None, new: bytes | None, files: _Files) -> Iterator[Difference]:

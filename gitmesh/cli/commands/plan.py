@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from gitmesh.app.checks.plan import UnresolvedCommitError
 
 
-@click.command(epilog="Example: gitmesh plan origin/main HEAD --format markdown")
+@click.command(epilog="Example: gitmesh plan --format markdown")
 @click.argument("before", metavar="[BASE", required=False, shell_complete=revisions)
 @click.argument("after", metavar="[HEAD]]", required=False, shell_complete=revisions)
 @repo_option
@@ -109,6 +109,8 @@ def _render_unresolved(refused: UnresolvedCommitError, form: str) -> str:
             document = refusal_json.refused_result(refusals, checkout.files, checkout.commit, checkout.where)
             return refusal_json.dump(plan_report.not_planned(document, refused.side)) + "\n"
         case "markdown":
-            return markdown.render(refusals, checkout.files)
+            is_base = refused.side == "base"
+            note = "\nThere is no plan, because the base commit has these refusals.\n" if is_base else ""
+            return markdown.render(refusals, checkout.files) + note
         case _:
             return terminal.render(refusals, checkout.files, colour=supports_colour(sys.stdout))

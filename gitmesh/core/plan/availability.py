@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.frozen_text import parse_secret_part
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import Record
@@ -32,6 +33,7 @@ class Forecast(Struct, frozen=True):
 
 
 _Effect = tuple[Availability, str]
+_AWAITS_DATA = (Availability.INTERRUPTED, "it waits for its data")
 
 
 def forecast_availability(
@@ -45,7 +47,7 @@ def forecast_availability(
     effects: dict[str, list[_Effect]] = {}
     for plan in plans:
         id_ = plan.assignment
-        if plan.change != "changed" or id_ not in after:
+        if plan.change != "changed" or id_ not in after or not is_deployed_to(resolution, id_):
             continue
         old, new = before.get(id_), after[id_]
         if (old or new).stopped or not new.containers:
@@ -54,10 +56,13 @@ def forecast_availability(
             effects[id_] = [(Availability.INTERRUPTED, "it is renamed")]
         elif found := list(_container_effects(plan, old, new)):
             effects[id_] = found
-            # An earlier transfer stays in the record until the next deploy, even if it has finished.
-            started = {*resolution.record.of(id_).transferring} - {*earlier.of(id_).transferring}
-            if new.moving or started:
-                found.append((Availability.INTERRUPTED, "it waits for its data"))
+            if new.moving:
+                found.append(_AWAITS_DATA)
+    for id_ in sorted(before.keys() & after.keys()):
+        # An earlier transfer stays in the record until the next deploy, even if it has finished.
+        started = {*resolution.record.of(id_).transferring} - {*earlier.of(id_).transferring}
+        if started and after[id_].containers and not before[id_].stopped:
+            effects.setdefault(id_, []).append(_AWAITS_DATA)
 
     interrupted = {id_ for id_, found in effects.items() if _worst(found).state is Availability.INTERRUPTED}
     for (id_, _), binding in resolution.bindings.items():
@@ -66,6 +71,12 @@ def forecast_availability(
         if binding.by in after[id_].needs or binding.contract.name in ("route", FORWARD_AUTH):
             effects[id_].append((Availability.AT_RISK, f"{binding.by} restarts"))
     return {id_: _worst(found) for id_, found in effects.items()}
+
+
+def is_deployed_to(resolution: Resolution, id_: str) -> bool:
+    """Return whether the service's node still receives deployments."""
+    node = resolution.mesh.nodes.get(node_of(id_))
+    return node is not None and node.state != "revoked"
 
 
 def _container_effects(plan: AssignmentPlan, old: AssignmentSpec, new: AssignmentSpec) -> Iterator[_Effect]:

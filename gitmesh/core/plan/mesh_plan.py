@@ -29,7 +29,7 @@ from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record
-from gitmesh.core.plan.availability import Forecast, forecast_availability
+from gitmesh.core.plan.availability import Forecast, forecast_availability, is_deployed_to
 from gitmesh.core.plan.differences import Difference, find_differences
 from gitmesh.core.plan.mesh_risks import (
     data_risks,
@@ -212,7 +212,7 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
     services = changed_services(before, after, plan.affected, plan.moved)
     added = {subject for each in services for subject in expected_empty(each)}
     of_services = [risk for each in services for risk in service_risks(each, plan.renamed)]
-    rotated = _rotations_by_reader(plan.secrets)
+    rotated = _rotations_by_reader(plan.secrets, new)
     risks = chain(
         data_risks(chain(*plan.nodes.values()), plan.kept, added),
         version_risks(plan.values),
@@ -230,11 +230,15 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
     )
 
 
-def _rotations_by_reader(secrets: Iterable[SecretPlan]) -> dict[str, list[str]]:
+def _rotations_by_reader(secrets: Iterable[SecretPlan], new: Resolution) -> dict[str, list[str]]:
+    """Return the secrets that each service receives anew. A supplied one has the operator's name for it."""
     rotated: dict[str, list[str]] = {}
     for each in secrets:
-        for reader in each.readers if each.step.verb is Verb.ROTATE_SECRET else ():
-            rotated.setdefault(reader, []).append(each.step.subject)
+        verb, secret = each.step.verb, new.secrets.get(each.step.subject)
+        if secret and (verb is Verb.ROTATE_SECRET or (verb is Verb.TAKE_SECRET and each.restarts)):
+            for reader in each.readers:
+                if is_deployed_to(new, reader):
+                    rotated.setdefault(reader, []).append(secret.handed or secret.id)
     return rotated
 
 

@@ -123,6 +123,8 @@ def _source_risks(old: Mesh, new: Mesh) -> Iterator[PlanRisk]:
     """Yield the changes to where nodes get their deployments and images, and to who may push."""
     if old.origin and old.origin != new.origin:
         yield PlanRisk(RiskKind.SOURCE_CHANGED, "origin", new.origin, is_text=True)
+    if old.origin and old.mailbox != new.mailbox and new.mailbox != new.origin:
+        yield PlanRisk(RiskKind.SOURCE_CHANGED, "mailbox", new.mailbox or new.origin, is_text=True)
     for host, registry in new.registries.items():
         if registry.mirror and (host not in old.registries or old.registries[host].mirror != registry.mirror):
             yield PlanRisk(RiskKind.SOURCE_CHANGED, host, registry.mirror)

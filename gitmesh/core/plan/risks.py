@@ -35,6 +35,9 @@ class RiskKind(StrEnum):
     BACKUPS_MOVED = "backups-moved"
 
     TRUST_CHANGED = "trust-changed"
+    ROOT_SIGNERS = "root-signers"
+    APPROVERS = "approvers"
+    RECOVERY_KEYS = "recovery-keys"
     NODE_KEYS = "node-keys"
     NODE_JOINS = "node-joins"
     REVEALED = "revealed"
@@ -58,6 +61,7 @@ class RiskKind(StrEnum):
     PUBLIC_PORT = "public-port"
     SIGN_IN_OFF = "sign-in-off"
     ACCESS_WIDENED = "access-widened"
+    ENVIRONMENT_CHANGED = "environment-changed"
     ENVIRONMENT_CROSSED = "environment-crossed"
     CONNECTS = "connects"
     OVERVIEW_TEXT = "overview-text"

@@ -148,7 +148,7 @@ def _replaced_images(id_: str, old: AssignmentSpec, new: AssignmentSpec) -> Iter
 def _widened_access(id_: str, old: ServiceSide, new: ServiceSide) -> Iterator[PlanRisk]:
     before, after = old.assignment, new.assignment
     if before.environment != after.environment:
-        yield PlanRisk(RiskKind.ENVIRONMENT_CROSSED, id_, after.environment)
+        yield PlanRisk(RiskKind.ENVIRONMENT_CHANGED, id_, f"{before.environment} → {after.environment}")
     if after.shared and not before.shared:
         yield PlanRisk(RiskKind.ENVIRONMENT_CROSSED, id_, "every environment")
     if before.outbound is not None:

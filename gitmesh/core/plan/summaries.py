@@ -46,6 +46,7 @@ class ServiceSummary(Struct, frozen=True):
     texts: frozenset[tuple[str, str]] = frozenset()
     chosen: frozenset[str] = frozenset()
     rotated: tuple[str, ...] = ()
+    is_stopped: bool = False
 
 
 def summarise_service(sides: ServiceSides, rotated: Iterable[str]) -> ServiceSummary:
@@ -56,7 +57,14 @@ def summarise_service(sides: ServiceSides, rotated: Iterable[str]) -> ServiceSum
     was = present[0].assignment.id if change is ServiceChange.MOVED else ""
     chosen = frozenset(each.key.name for each in settings_of(present[-1].reader.mesh, present[-1].assignment))
     return ServiceSummary(
-        sides.id, change, was, sites_of(present[-1]), frozenset(texts), chosen, tuple(rotated)
+        sides.id,
+        change,
+        was=was,
+        sites=sites_of(present[-1]),
+        texts=frozenset(texts),
+        chosen=chosen,
+        rotated=tuple(rotated),
+        is_stopped=present[-1].spec.stopped,
     )
 
 

@@ -70,6 +70,11 @@ CASES = {
         [("default-capabilities", "helper"), ("root-user", "helper")],
     ),
     "root": ({}, container(user="0:0"), [("root-user", "helper")]),
+    "mailbox": (
+        {},
+        {"mesh.yaml": {"mailbox": "ssh://git@example.net/m.git"}},
+        [("source-changed", "mailbox")],
+    ),
     "kept capability": (
         container(**{"keep-capabilities": []}),
         container(**{"keep-capabilities": ["SETUID"]}),
@@ -170,3 +175,20 @@ def test_seat_that_moves_to_another_server_is_named():
     assert [(each.kind, each.subject) for each in plan_between(given, edit).risks] == [
         (RiskKind.SEAT_MOVED, "the-store")
     ]
+
+
+def test_restore_interrupts_the_service():
+    plan = plan_between({}, {ASSIGNMENT: {"restore": {"point": "aaaaaaaa", "request": 1}}})
+    assert plan.availability["app@athens"].state == "interrupted"
+
+
+def test_revoked_node_restarts_nothing():
+    plan = plan_between({}, {"nodes/athens.yaml": {"state": "revoked"}})
+    assert "app@athens" not in plan.availability
+    assert not any(each.rotated for each in plan.services if each.id == "app@athens")
+
+
+def test_summary_names_a_replaced_supplied_secret():
+    given = {ASSIGNMENT: {"values": {"env.RELAY": {"secret": "relay"}}}}
+    plan = plan_between(given, {"handed/relay.yaml": {"value": "ENC[e]"}})
+    assert [each.rotated for each in plan.services] == [("relay",)]
