@@ -25,7 +25,8 @@ NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=_EXPIRES)
 _MAX_MESSAGE_BYTES = 1800
 """Discord rejects more than 2,000 characters, and ntfy more than 4,096 bytes."""
 _DISCORD_SUPPRESS_EMBEDS = 4
-_MAX_LINE_CHARS = 300
+_HEAD_BYTES, _TAIL_BYTES = 300, 500
+"""What a long notice keeps. It starts with the problem, and ends with the advice."""
 _GROUP_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 
 
@@ -85,15 +86,15 @@ def chat_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
 
     Each service ignores the others' keys, so no setting is needed to select one.
     """
-    lines = [
+    notices = [
         *(each.text for each in news.new.values()),
         *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
         *(f"resolved: {each.text}" for each in news.over.values()),
     ]
-    lines = [_escape_for_chat(each) for each in dict.fromkeys(lines)]  # an expiry's stages share one text
-    fitting = sum(size <= _MAX_MESSAGE_BYTES for size in accumulate(len(each.encode()) + 1 for each in lines))
-    more = [f"and {len(lines) - fitting} more: gitmesh status"] if lines[fitting:] else []
-    message = "\n".join([f"{mesh}:", *lines[:fitting], *more])
+    texts = [_escape_for_chat(each) for each in dict.fromkeys(notices)]  # an expiry's stages share one text
+    fitting = sum(size <= _MAX_MESSAGE_BYTES for size in accumulate(len(each.encode()) + 1 for each in texts))
+    more = [f"and {len(texts) - fitting} more: gitmesh status"] if texts[fitting:] else []
+    message = "\n".join([f"{mesh}:", *texts[:fitting], *more])
     # A code block is the only way to disable Markdown that all three chat services support.
     block = f"```\n{message}\n```"
     return {
@@ -118,11 +119,28 @@ def notices_json(news: DueNotices) -> dict[str, Json]:
     }
 
 
-def _escape_for_chat(line: str) -> str:
-    """Truncate a line and disable mentions and links, because node output reaches a trusted chat."""
-    text = safe(line)[:_MAX_LINE_CHARS].replace("<", "‹").replace(">", "›").replace("```", "'''")
-    return _GROUP_MENTION.sub("@\u2060", text)
+def _escape_for_chat(notice: str) -> str:
+    """Shorten a notice and disable mentions and links, because node output reaches a trusted chat."""
+    text = _safe_lines(notice).replace("<", "‹").replace(">", "›").replace("```", "'''")
+    return _GROUP_MENTION.sub("@\u2060", _shorten(text))
+
+
+def _safe_lines(notice: str) -> str:
+    """Escape a notice, and mark its further lines so that none can pass for another notice."""
+    lines = (safe(each.strip()) for each in notice.splitlines())
+    return "\n  | ".join(filter(None, lines))
+
+
+def _shorten(text: str) -> str:
+    blob = text.encode()
+    if len(blob) <= _HEAD_BYTES + _TAIL_BYTES:
+        return text
+    head, tail = (each.decode(errors="ignore") for each in (blob[:_HEAD_BYTES], blob[-_TAIL_BYTES:]))
+    return f"{head} … {tail}"
 
 
 def _histories_json(histories: Mapping[str, NoticeHistory]) -> list[Json]:
-    return [{"cause": key, "text": safe(each.text), "since": each.since} for key, each in histories.items()]
+    return [
+        {"cause": key, "text": "\n".join(map(safe, each.text.splitlines())), "since": each.since}
+        for key, each in histories.items()
+    ]

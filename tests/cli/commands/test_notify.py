@@ -170,7 +170,7 @@ def test_node_text_cannot_inject_mentions_or_links(world: World, webhook: Webhoo
     mail.send("sparta", replace(mail.report("sparta"), failed=(evil,)))
     run_notify(world)
     (text,) = webhook.texts()
-    assert len(text.splitlines()) == 2
+    assert [each.startswith("  | ") for each in text.splitlines()] == [False, False, True]
     assert not {"<", ">", "\x1b"} & set(text) and "@here" not in text
 
 
@@ -273,6 +273,17 @@ def test_chat_fields_hold_one_code_block_within_discords_limit(webhook, tmp_path
         assert body[field].split("```") == ["", f"\n{body['message']}\n", ""]
         assert "[click]" in body[field] and len(body[field].encode()) <= 2000
     assert body["allowed_mentions"] == {"parse": []} and len(body["new"]) == len(lines)
+
+
+@pytest.mark.parametrize("output_lines", [1, 100])
+def test_multi_line_error_keeps_its_lines_and_advice(webhook, tmp_path, output_lines):
+    lines = ["cannot fetch", *["ssh: " + "é" * 100] * output_lines, "if athens is lost: gitmesh recover"]
+    send(webhook.url, ["\r\n".join(lines)], tmp_path / "history")
+    (body,) = webhook.heard
+    shown = body["message"].splitlines()
+    assert (shown[1], shown[-1]) == (lines[0], f"  | {lines[-1]}")
+    assert "\\" not in body["message"] and len(body["content"]) <= 2000
+    assert body["new"][0]["text"] == "\n".join(lines)
 
 
 @pytest.mark.parametrize(
