@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from ipaddress import ip_interface, ip_network
 from itertools import zip_longest
@@ -14,7 +15,8 @@ from gitmesh.core.model.isolation import MAX_BLOCKED, BlockedConnection, NodeExp
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, run
 from gitmesh.host.runtimes.guard.addresses import node_addresses, with_resolved_names
-from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SETS, REPORTED_SETS
+from gitmesh.host.runtimes.guard.closed_paths import load_paths
+from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SETS, REMEMBERED_SECONDS, REPORTED_SETS
 from gitmesh.host.runtimes.guard.nft_sets import Network, is_inside
 from gitmesh.host.runtimes.guard.script import BRIDGES
 from gitmesh.host.runtimes.nat_rules import GUARD_TABLE
@@ -40,11 +42,13 @@ def blocked_connections(root: RootDir, declaration: Declaration) -> tuple[Blocke
         packets = [each for each in _latest_packets() if each.bridge in owners and each.port]
         resolved = with_resolved_names(root, declaration)
         latest_first = list(_with_names(packets, owners, resolved))
+        paths = load_paths(root)
     except (ContainerError, OSError, ValueError, LookupError):  # the rest of the report matters more
         return ()
     by_assignment: dict[str, list[BlockedConnection]] = {}
-    for each in latest_first:
-        if not _is_allowed(each, declaration):
+    for packet, each in zip(packets, latest_first, strict=True):
+        attempted = time.monotonic() - (REMEMBERED_SECONDS - packet.expires)
+        if not _is_allowed(each, declaration) and not paths.was_closing(each, attempted):
             by_assignment.setdefault(each.assignment, []).append(each)
     # Take from each assignment in turn, so that a busy one does not hide the others.
     turns = zip_longest(*by_assignment.values())

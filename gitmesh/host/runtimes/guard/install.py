@@ -7,6 +7,7 @@ Drop-ins are not part of a container's identity, so changing them restarts nothi
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -19,6 +20,7 @@ from gitmesh.host.node.ipv6 import CONNECT_SCRIPT
 from gitmesh.host.node.programs import ContainerError, has_systemd, run, systemctl
 from gitmesh.host.runtimes.dual_stack import connect_script
 from gitmesh.host.runtimes.guard.addresses import update_resolved_names, with_resolved_names
+from gitmesh.host.runtimes.guard.closed_paths import PATHS, record_paths
 from gitmesh.host.runtimes.guard.port_rules import is_protected
 from gitmesh.host.runtimes.guard.script import BRIDGES, RULES, guard_script, has_ipv6, needs_guard
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT, GUARD_TABLE
@@ -73,6 +75,8 @@ def _install_scripts(root: RootDir, declaration: Declaration) -> None:
     # A starting container may just have run the previous script. A network may also be gone, and other
     # software may get its bridge's name.
     load_guard(root)
+    if declaration.isolation is not None:
+        record_paths(root, declaration, time.monotonic())
 
 
 def load_guard(root: RootDir) -> None:
@@ -95,7 +99,7 @@ def remove_guard(root: RootDir) -> None:
         with suppress(ContainerError):  # without nft, there is no table
             run("nft", "delete", "table", "inet", GUARD_TABLE)
     temporary = (_CANDIDATE, f"{RULES}.lock", f"{RULES}.new", f"{BRIDGES}.new")
-    for each in (RULES, BRIDGES, *temporary, _RELOADED, CONNECT_SCRIPT, GUARD_SCRIPT):
+    for each in (RULES, BRIDGES, PATHS, *temporary, _RELOADED, CONNECT_SCRIPT, GUARD_SCRIPT):
         root.remove(each)
     root.remove_directory(SWITCH_RULES)
 

@@ -30,7 +30,7 @@ BLOCKED_SETS = {4: "blocked_ipv4", 6: "blocked_ipv6"}
 REPORTED_SETS = {4: "reported_ipv4", 6: "reported_ipv6"}
 """Undeclared connections that succeeded. They must not count as blocked once the mesh enforces isolation."""
 BLOCKED_SET_SIZE = 4096
-_REMEMBERED = "25h"
+REMEMBERED_SECONDS = 25 * 3600
 """Long enough to keep showing the connection of a daily job."""
 _WITHIN_SHARE = "add @shares { iifname limit rate 10/hour burst 100 packets }"
 """Limits each service's new entries, so that one service cannot fill the sets."""
@@ -183,5 +183,5 @@ def _blocked_sets() -> Iterator[str]:
     yield f"  set shares {{ type ifname; flags dynamic; size {BLOCKED_SET_SIZE}; }}\n"
     for version, name in (*BLOCKED_SETS.items(), *REPORTED_SETS.items()):
         key = f"ifname . ipv{version}_addr . inet_proto . inet_service"
-        limits = f"size {BLOCKED_SET_SIZE}; timeout {_REMEMBERED}"
+        limits = f"size {BLOCKED_SET_SIZE}; timeout {REMEMBERED_SECONDS // 3600}h"
         yield f"  set {name} {{ type {key}; flags dynamic, timeout; {limits}; }}\n"

@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
-from gitmesh.core.model.isolation import Isolation
+from gitmesh.core.model.isolation import Destination, Isolation
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.runtimes.guard import addresses, install
+from gitmesh.host.runtimes.guard import addresses, closed_paths, install
 from gitmesh.host.runtimes.nat_rules import GUARD_SCRIPT
 from gitmesh.host.runtimes.units import GUARD_DROP_IN, UNITS
 
@@ -63,3 +63,13 @@ def test_name_keeps_its_address_while_dns_fails(root: RootDir, monkeypatch: pyte
     monkeypatch.setattr(addresses, "_resolve_all", lambda _: {})
     install.install_guard(root, declaration)
     assert b"127.0.0.1," in root.read(GUARD_SCRIPT)
+
+
+def test_closed_path_is_remembered_until_it_opens(root: RootDir, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(install, "has_systemd", lambda _: False)
+    closed = declared(Isolation.ENFORCE)
+    specs = {"app@athens": AssignmentSpec("app", connects=(Destination("athens", 31005),))}
+    opened = replace(closed, assignments=specs)
+    for declaration, count in ((opened, 0), (closed, 1), (closed, 1), (opened, 0)):
+        install.install_guard(root, declaration)
+        assert len(closed_paths.load_paths(root).closed) == count

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from gitmesh.core.model.isolation import (
 from gitmesh.fsops import RootDir
 from gitmesh.host.runtimes.guard import addresses
 from gitmesh.host.runtimes.guard.blocked import blocked_connections
+from gitmesh.host.runtimes.guard.closed_paths import CLOSING_SECONDS, record_paths
 from gitmesh.host.runtimes.guard.isolation_rules import BLOCKED_SET_SIZE
 from gitmesh.host.runtimes.guard.script import guard_script
 from tests.lab.enclosure import Enclosure, enclosure, in_network_of
@@ -240,6 +242,21 @@ def test_connection_is_no_longer_reported_once_it_is_allowed(node: FilteringNode
     node.load(outbound=(f"{LAN}/32",))
     allowed = {(each.address, each.port) for each in before.difference(node.blocked())}
     assert allowed == {(LAN, 22), *(each[1:] for each in DECLARED)}
+
+
+@pytest.mark.parametrize(("age", "ports"), [(0, {22}), (CLOSING_SECONDS + 60, {22, 31001})])
+def test_attempts_are_ignored_just_after_a_path_closes(
+    node: FilteringNode, age: int, ports: set[int]
+) -> None:
+    with RootDir(Path(f"/proc/{node.around.first}/root")) as root:
+        for connects in (APP.connects, ()):
+            node.load(connects=connects)
+            record_paths(root, node.loaded, time.monotonic() - age)
+    for client, port in (("app", 22), ("app", 31001), ("db", 31001)):
+        with pytest.raises(ConnectionRefusedError):
+            node.socket(client, SPARTA).connect((SPARTA, port))
+    expected = {("db@athens", 31001), *(("app@athens", port) for port in ports)}
+    assert {(each.assignment, each.port) for each in node.blocked()} == expected
 
 
 def test_busy_service_opens_nothing_and_hides_no_other(node: FilteringNode) -> None:
