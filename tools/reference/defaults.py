@@ -66,7 +66,10 @@ def blocks() -> Iterator[str]:
         ("Maximum size of another file in a module", f"{path_grammar.SOURCE_LIMIT >> 10} KiB"),
         ("Maximum length of an identity", f"{identity.MAX_IDENTITY_LENGTH} characters"),
         ("Default length of a generated secret", f"{DEFAULT_SECRET_LENGTH} characters"),
-        ("Unused images that a node keeps", f"{images.MAX_UNUSED_IMAGES} for each repository"),
+        (
+            "Unused images that a node keeps",
+            f"{images.MAX_UNUSED_IMAGES} for each service, and for all previews together",
+        ),
         ("Size of the WireGuard network", f"/{wireguard.PREFIX}"),
     ]
     yield table(("Item", "Size"), sizes)

@@ -18,6 +18,7 @@ from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE, Declaration, RegistrySpec, qualify_image, registry_of
 from gitmesh.core.model.health import AssignmentHealth
+from gitmesh.core.model.ids import module_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Filler, UnfilledHoleError, Values, reveal_text
 from gitmesh.host.node.programs import ContainerError, podman, run
@@ -27,7 +28,9 @@ from gitmesh.host.runtimes.download import download, forget_failure
 _PULLED_IMAGES_FILE = "var/lib/gitmesh/images.json"
 IMAGE_RETENTION_SECONDS = 14 * 86_400
 MAX_UNUSED_IMAGES = 5
-"""The limit for each repository, so that one application's releases do not evict another's rollback image."""
+"""The limit for each service and repository, so that other releases do not evict its rollback image."""
+_PREVIEWS = "*previews"
+"""The user that stands for all previews, which share one limit because they come and go."""
 
 
 class PulledImage(Struct, frozen=True):
@@ -37,6 +40,8 @@ class PulledImage(Struct, frozen=True):
     needed: int
     unused: bool = False
     """Whether `needed` is final. It is updated only when units change, which may be weeks apart."""
+    users: frozenset[str] = frozenset()
+    """The modules that have declared it."""
 
 
 class PulledImages(Struct, frozen=True):
@@ -108,22 +113,39 @@ def image_environment(image: str) -> dict[str, str]:
     return {name: value for name, _, value in (each.partition("=") for each in variables or ())}
 
 
-def remove_unused_images(root: RootDir, needed: Collection[str], now: int) -> None:
-    """Remove expired and surplus images that gitmesh pulled, unless someone else tagged or runs them."""
+def declared_images(declaration: Declaration) -> dict[str, set[str]]:
+    """Return the users of each declared image."""
+    found: dict[str, set[str]] = {}
+    for id_, spec in declaration.assignments.items():
+        user = _PREVIEWS if spec.disposable else module_of(id_)
+        for each in spec.runs:
+            if each.image:
+                found.setdefault(qualify_image(each.image), set()).add(user)
+    return found
+
+
+def remove_unused_images(root: RootDir, needed: Mapping[str, Collection[str]], now: int) -> None:
+    """Remove expired and surplus images that gitmesh pulled, unless someone else tagged or runs them.
+
+    `needed` maps the images that must stay to their declared users.
+    """
     pulled = _load_pulled_images(root)
     # Sort first: records from 0.3.0 lack `unused`, so all of them get the same time below.
     newest_first = sorted(pulled, key=lambda name: (pulled[name].unused, -pulled[name].needed))
     for name, image in pulled.items():
         if name in needed or not image.unused:
-            pulled[name] = replace(image, needed=now, unused=name not in needed)
+            users = image.users.union(needed.get(name, ()))
+            pulled[name] = replace(image, needed=now, unused=name not in needed, users=users)
 
-    counts = Counter[str]()
+    counts = Counter[tuple[str, str]]()
     for name in newest_first:
         if name in needed:
             continue
         repository = _without_tag(name).partition("@")[0]
-        counts[repository] += 1
-        if counts[repository] > MAX_UNUSED_IMAGES or now - pulled[name].needed >= IMAGE_RETENTION_SECONDS:
+        shares = [(repository, user) for user in pulled[name].users or ("",)]
+        counts.update(shares)
+        is_surplus = all(counts[each] > MAX_UNUSED_IMAGES for each in shares)
+        if is_surplus or now - pulled[name].needed >= IMAGE_RETENTION_SECONDS:
             _remove_image(pulled.pop(name))
     _save_pulled_images(root, pulled)
 

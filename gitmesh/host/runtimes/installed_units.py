@@ -7,7 +7,7 @@ import re
 import stat
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER
@@ -185,11 +185,11 @@ class InstalledUnits:
             return None if match is None else match[1]
         return None
 
-    def reload_units(self, kept_images: Iterable[str]) -> None:
+    def reload_units(self, declared_images: Mapping[str, Collection[str]]) -> None:
         """Install the boot unit and scripts, reload systemd if a unit file changed, and start timers.
 
         Removed units are stopped, and their networks and volumes are deleted. Images that no unit names
-        expire, except `kept_images`.
+        expire, except `declared_images`, which maps images to their users.
         """
         in_shell = (start_guard, boot_secrets, job_results, job_condition, init_job_rerun)
         scripts = {each.SCRIPT: each.TEXT.encode() for each in in_shell}
@@ -211,7 +211,8 @@ class InstalledUnits:
         units = {unit_name_of_file(path) for path in marks} - {""}
         if removed_legacy or before != marks:
             self._reload_and_prune(before or {}, units)
-            remove_unused_images(self._root, self._images_in(marks).union(kept_images), int(time.time()))
+            needed = {**dict.fromkeys(self._images_in(marks), ()), **declared_images}
+            remove_unused_images(self._root, needed, int(time.time()))
             job_results.prune_results(self._root, units)
             self._root.write(_LOADED_MARKS_FILE, json.dumps(marks, sort_keys=True).encode())
             self.clear_cache()

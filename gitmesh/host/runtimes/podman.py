@@ -48,7 +48,7 @@ from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_s
 from gitmesh.host.runtimes.guard.install import load_guard
 from gitmesh.host.runtimes.guard.port_rules import is_protected
 from gitmesh.host.runtimes.health_prober import HealthProber
-from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
+from gitmesh.host.runtimes.images import declared_images, fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.init_job_runner import (
     JobPendingError,
     forget_outdated_failures,
@@ -226,9 +226,7 @@ class PodmanRuntime:
     def reload_units(self) -> None:
         """Reload systemd if a unit was added, changed or removed."""
         # A stopped service has no units, and a later group's are not written yet.
-        declared = self._declaration.assignments.values()
-        images = {qualify_image(each.image) for spec in declared for each in spec.runs if each.image}
-        self._units.reload_units(images)
+        self._units.reload_units(declared_images(self._declaration))
 
     # --- current state ---------------------------------------------------------------------------------
 

@@ -1,7 +1,9 @@
 """Which unused images a node removes. The conformance tests remove one with real podman."""
 
 import pytest
+from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.runtimes import images
@@ -10,14 +12,19 @@ from tests.host.sample_declaration import DECLARATION
 
 @pytest.fixture
 def release(tmp_path, monkeypatch):
-    """A function that makes one image the only needed one, and returns the images that remain."""
+    """A function that gives a service another image, and returns the images that remain."""
 
-    def switch_to(image, now):
-        images.fetch_image(root, DECLARATION, Values(), image=image, now=now, deadline=0)
-        images.remove_unused_images(root, {image}, now)
+    def switch_to(image, now, service="shop"):
+        containers = {"web": ContainerSpec(image=image)}
+        specs[f"{service}@athens"] = AssignmentSpec(
+            service, containers=containers, disposable="-pr-" in service
+        )
+        declaration = replace(DECLARATION, assignments=specs)
+        images.fetch_image(root, declaration, Values(), image=image, now=now, deadline=0)
+        images.remove_unused_images(root, images.declared_images(declaration), now)
         return present
 
-    present = set()
+    present, specs = set(), {}
     monkeypatch.setattr(images, "image_exists", present.__contains__)
     monkeypatch.setattr(images, "download", lambda _root, name, *_, **__: present.add(name))
     monkeypatch.setattr(images, "run", lambda *command: present.remove(command[-1]))
@@ -46,3 +53,18 @@ def test_retention_starts_when_an_image_is_replaced(release):
     release(version(0), 0)
     assert version(0) in release(version(1), 2 * images.IMAGE_RETENTION_SECONDS)
     assert version(0) not in release(version(1), 3 * images.IMAGE_RETENTION_SECONDS)
+
+
+@pytest.mark.parametrize("other", ["shop-pr-1", "shop-staging"])
+def test_other_users_of_a_repository_keep_the_previous_image(release, other):
+    release(version(0), 0)
+    release(version(1), 1)
+    for number in range(2, 12):
+        present = release(version(number), number, other)
+    assert present == set(map(version, (0, 1, *range(6, 12))))
+
+
+def test_previews_share_one_limit(release):
+    for number in range(12):
+        present = release(version(number), number, f"shop-pr-{number % 2}")
+    assert present == set(map(version, range(5, 12)))
