@@ -14,6 +14,7 @@ from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
+from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferPhase
 from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.report.hint import Hint
@@ -97,6 +98,7 @@ class NodeStatus(Struct, frozen=True):
     capacity: Capacity | None = None
     images: Sequence[ImageFinding] = ()
     transfers: Mapping[str, TransferPhase] = field(default_factory=dict)
+    outcomes: Mapping[str, Sequence[ConfigOutcome]] = field(default_factory=dict)
 
     @property
     def has_left(self) -> bool:

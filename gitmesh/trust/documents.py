@@ -14,6 +14,7 @@ from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.frozen_text import parse_purged, purged_message
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
+from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.trust.envelope import DocumentKind
 from gitmesh.trust.fields import (
@@ -456,6 +457,7 @@ class Report(Struct, frozen=True):
     - `conditions`: all problems with reason codes, if the mesh specifies a release that reads them.
     - `keys`: the creation time of each key last given to a service here (S49).
     - `transfers`: the node's progress in each declared data transfer, by ID.
+    - `outcomes`: the results of each assignment's latest configurations, oldest first.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -486,6 +488,7 @@ class Report(Struct, frozen=True):
     capacity: Capacity | None = None
     images: tuple[ImageFinding, ...] | None = None
     blocked: tuple[BlockedConnection, ...] | None = None
+    outcomes: Mapping[AssignmentId, tuple[ConfigOutcome, ...]] | None = None
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

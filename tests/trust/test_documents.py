@@ -14,7 +14,9 @@ from msgspec.structs import replace
 from gitmesh.assets import asset
 from gitmesh.core.model import record
 from gitmesh.core.model.codec import DecodeError, encode_document
+from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
 from gitmesh.trust.document_bytes import from_payload, payload_of, read_shard, read_slice, unsigned_bytes
@@ -70,6 +72,7 @@ _REPORT = world.report(
     paused=ReportedPause("new disk", NOW, here=True),
     stale="deploy: expired",
     runs=("app@athens",),
+    outcomes={"web@athens": (ConfigOutcome(3, 4, ConfigResult.FAILED, NOW, Reason.ROLLED_BACK),)},
 )
 _ROLLOUT = {"first": ["athens"], "healthy": 600, "modules": {"web": 4}}
 _SIGNED: dict[str, tuple[type[Any], dict[str, Json]]] = {

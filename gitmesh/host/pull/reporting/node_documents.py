@@ -15,6 +15,7 @@ from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Phase
+from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
@@ -200,6 +201,7 @@ def sign_outgoing(
     capacity: Capacity | None,
     *,
     blocked: tuple[BlockedConnection, ...] | None,
+    outcomes: Mapping[str, tuple[ConfigOutcome, ...]] | None,
 ) -> dict[str, bytes]:
     """Sign `sent` as the kind of document that `ref` holds, and return the file by name."""
     node, mesh, epoch, content = verified.slice.node, verified.mesh, verified.slice.epoch, sent.said
@@ -246,6 +248,7 @@ def sign_outgoing(
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
             capacity=capacity,
             blocked=blocked,
+            outcomes=outcomes,
         )
         if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
             blob = sign_document(summarise_report(report), [sign])

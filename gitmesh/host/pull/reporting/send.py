@@ -13,9 +13,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, can_read
 from gitmesh.core.model.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model.mesh import Json
+from gitmesh.host.apply.outcome_log import logged_outcomes
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import REPORT_REQUEST
 from gitmesh.host.node.outbox import (
@@ -146,13 +147,17 @@ class Sender(Struct, frozen=True):
     def _sign_documents(self, due: Mapping[str, SentDocument]) -> dict[str, Mapping[str, bytes]]:
         verified = self.newest.verified
         sign = self.node.keys.signing_key(verified.slice.sign)
-        capacity, blocked = None, None
-        if self._report_ref in due and can_read(verified.deploy.formats or FIRST_RELEASE, V0_4):
+        capacity, blocked, outcomes = None, None, None
+        formats = verified.deploy.formats or FIRST_RELEASE
+        if self._report_ref in due and can_read(formats, V0_4):
             # The figures always change. They stay out of the outbox, so they never make a report due.
             capacity = measure_capacity(self.node.root.path, data_folders(self.newest.declaration))
             blocked = blocked_connections(self.node.root, self.newest.declaration) or None
+        if self._report_ref in due and can_read(formats, V0_5):
+            # Every approval extends the lists, and a new result changes other keys of the report too.
+            outcomes = logged_outcomes(self.node.root, self.node.name) or None
         return {
-            ref: sign_outgoing(ref, sent, verified, sign, capacity, blocked=blocked)
+            ref: sign_outgoing(ref, sent, verified, sign, capacity, blocked=blocked, outcomes=outcomes)
             for ref, sent in due.items()
         }
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 MAX_PRINTED, MAX_REPORTED = 10, 100
 """The number of entries per cause that are listed in full."""
+_SUMMARY_OUTCOMES = 3
 _NAME = re.compile(r"(?<!\S)\S*[0-9@_.:]\S*")
 _Entry = TypeVar("_Entry")
 
@@ -69,6 +70,8 @@ def summarise_report(report: Report) -> Report:
 
     return replace(
         report,
+        outcomes=report.outcomes
+        and {id_: each[-_SUMMARY_OUTCOMES:] for id_, each in report.outcomes.items()},
         waiting=shorten(report.waiting, _wait_cause, "requirement"),
         failed=shorten(
             report.failed, lambda each: (local(each.subject), _without_names(each.message)), "message"

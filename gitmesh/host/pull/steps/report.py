@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from gitmesh import __version__
 from gitmesh.core.model.condition import Condition, Reason, with_start_times
 from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.core.model.mesh import Json
+from gitmesh.host.apply.outcome_log import record_outcomes
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.data.remarks import current_remarks
 from gitmesh.host.fill.holes import VAULT
@@ -84,6 +86,8 @@ def report(
     found += map(PullFinding, backups.conditions)
     is_disk_full = isinstance(error, DiskFullError)
     _add_findings(node, result, found, current, is_disk_full=is_disk_full)
+    if work is not None:
+        _record_outcomes(node, work, result)
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
     if seen := verified.newest or (current if misled or is_disk_full else None):
@@ -105,6 +109,14 @@ def report_full_disk(node: LocalNode) -> None:
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
         )
         Sender(node, bundle).report_from_memory(contents)
+
+
+def _record_outcomes(node: LocalNode, work: StepResults, result: PullResult) -> None:
+    filled, approval = work.admitted.declaration, work.admitted.bundle.verified.approval.seq
+    with suppress(OSError):  # a full disk must not prevent the report
+        record_outcomes(
+            node.root, filled, work.applied.summary, result.conditions, approval=approval, now=node.now
+        )
 
 
 def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings:

@@ -1,0 +1,51 @@
+"""Whether each of a service's latest configurations worked on its node (G6, format 0.5.0)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+from msgspec import Struct
+
+from gitmesh.core.model.condition import Condition, Reason, Severity
+
+MAX_OUTCOMES = 20
+"""The number of configurations that a node remembers for each service."""
+CHANGE_FAILURES = (Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE)
+"""The failures that a change causes. A service that has worked for months can have any of the others."""
+_FAILURES = (
+    *CHANGE_FAILURES,
+    *(Reason.PORT_TAKEN, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
+)
+
+
+class ConfigResult(StrEnum):
+    """A configuration's result. It is `unknown` until the node has started and judged it."""
+
+    HEALTHY = "healthy"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+
+
+class ConfigOutcome(Struct, frozen=True):
+    """The `result` of a configuration that the node saw in the approvals numbered `first` to `last`.
+
+    `since` is the Unix time of the result, and `reason` explains a failure.
+    """
+
+    first: int
+    last: int
+    result: ConfigResult
+    since: int
+    reason: Reason | None = None
+
+
+def failure_reason(conditions: Iterable[Condition]) -> Reason | None:
+    """Return why a service's own configuration does not work according to its conditions, or None."""
+    failed = {each.reason for each in conditions if each.severity is Severity.FAILED}
+    return next((each for each in _FAILURES if each in failed), None)
+
+
+def outcome_of_approval(outcomes: Iterable[ConfigOutcome], approval: int) -> ConfigOutcome | None:
+    """Return the outcome that covers the approval with this number, or None if none was recorded."""
+    return next((each for each in outcomes if each.first <= approval <= each.last), None)

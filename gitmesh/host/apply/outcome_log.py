@@ -1,0 +1,124 @@
+"""Keep a bounded list of each service's configurations and their results, for the node's report (G6).
+
+The list has its own file, because earlier releases reject unknown keys in the health history.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.core.model import codec
+from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.health import AssignmentHealth
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, ConfigResult, failure_reason
+from gitmesh.fsops import RootDir
+from gitmesh.host.apply.summary import ApplySummary
+from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
+from gitmesh.host.node.home import HOME
+from gitmesh.host.node.state import RunHistory, StateStore
+
+_OUTCOMES = f"{HOME}/outcomes.json"
+
+
+class _LoggedConfig(Struct, frozen=True):
+    """The `outcome` of the configuration with the fingerprint `config`, which ignores secrets and answers."""
+
+    config: str
+    outcome: ConfigOutcome
+    digest: str = ""
+    """The digest of the version that was last filled from this configuration."""
+    is_stable: bool = False
+    """Whether it became the node's rollback target. A later failure is an outage, and is not recorded."""
+
+    def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
+        if self.is_stable or self.outcome.result is result:
+            return self
+        return replace(self, outcome=replace(self.outcome, result=result, since=now, reason=reason))
+
+
+class _OutcomeLog(Struct, frozen=True):
+    """The configurations, oldest first, by module name, which survives a rename of the node."""
+
+    services: Mapping[str, tuple[_LoggedConfig, ...]] = field(default_factory=dict)
+
+
+def logged_outcomes(root: RootDir, node: str) -> dict[str, tuple[ConfigOutcome, ...]]:
+    """Return the outcomes of each assignment, oldest first."""
+    return {f"{name}@{node}": tuple(each.outcome for each in log) for name, log in _load(root).items()}
+
+
+def record_outcomes(
+    root: RootDir,
+    filled: FilledDeclaration,
+    summary: ApplySummary,
+    conditions: Collection[Condition],
+    *,
+    approval: int,
+    now: int,
+) -> None:
+    """Record a pull's results for the services of the numbered `approval`. Raises OSError."""
+    state, before, after = StateStore(root), _load(root), {}
+    histories, bundle = state.run_histories(), state.accepted_name()
+    for id_ in filled.declared | filled.stopped.keys():
+        log, version = list(before.get(module_of(id_), ())), filled.assignments.get(id_)
+        if spec := version.spec if version else filled.stopped.get(id_):
+            _add_approval(log, spec, approval, now)
+        if version and id_ not in summary.paused and id_ not in filled.stopped:
+            log[-1] = replace(log[-1], digest=version.digest)
+            reason = failure_reason(_conditions_of(version, summary, conditions))
+            _judge(log, histories.get(id_), reason, bundle, now)
+        if log:
+            after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
+    if after != before:
+        root.write(_OUTCOMES, json.dumps(codec.encode(_OutcomeLog(after)), sort_keys=True).encode(), 0o600)
+
+
+def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int, now: int) -> None:
+    """Extend the last entry to `approval`, or add an entry if the configuration has changed."""
+    parts = (spec.directories, spec.containers, spec.jobs, spec.connects, spec.outbound)
+    config = hashlib.sha256(json.dumps(codec.encode(parts), sort_keys=True).encode()).hexdigest()
+    if log and log[-1].config == config:
+        log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, last=approval))
+    else:
+        log.append(_LoggedConfig(config, ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now)))
+
+
+def _conditions_of(
+    version: FilledAssignment, summary: ApplySummary, conditions: Collection[Condition]
+) -> list[Condition]:
+    """Return the conditions that concern `version`, and not an earlier one that runs while it is held."""
+    own = [each for each in conditions if each.subject == version.id]
+    if version.id not in summary.held:
+        return own
+    release = summary.releases.get(version.id)
+    return [each for each in own if release and each.key == release.key]
+
+
+def _judge(
+    log: list[_LoggedConfig], history: RunHistory | None, failure: Reason | None, bundle: str, now: int
+) -> None:
+    """Record the newest configuration's `failure`, and the health of the running one, which may be older."""
+    if failure:
+        log[-1] = log[-1].with_result(ConfigResult.FAILED, now, failure)
+    if history is None or history.stands.state is not AssignmentHealth.WORKS:
+        return
+    for index in reversed(range(len(log) - 1 if failure else len(log))):
+        if log[index].digest == history.stands.digest:
+            healthy = log[index].with_result(ConfigResult.HEALTHY, now)
+            log[index] = replace(healthy, is_stable=healthy.is_stable or history.worked == bundle)
+            return
+
+
+def _load(root: RootDir) -> Mapping[str, tuple[_LoggedConfig, ...]]:
+    """Return the logs by module name. A damaged file counts as empty, so its outcomes become unknown."""
+    try:
+        return codec.decode(_OutcomeLog, json.loads(root.read(_OUTCOMES))).services
+    except (OSError, ValueError, codec.DecodeError):
+        return {}
