@@ -1,4 +1,4 @@
-"""Find a service's previous deployed configuration, and judge whether returning to it is safe (G6)."""
+"""Plan a service's return to an earlier configuration, and judge whether that is safe (G6)."""
 
 from __future__ import annotations
 
@@ -6,22 +6,14 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gitmesh.app.checks.plan import PlannedChange, plan_checkout
-from gitmesh.app.edits.earlier_config import (
-    choice_keys,
-    config_paths,
-    keeps_module_edits,
-    kept_shared_files,
-    service_differs,
-    with_earlier_config,
-)
-from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.edits.earlier_config import choice_keys, keeps_module_edits, kept_shared_files
+from gitmesh.app.edits.rollback_target import EarlierVersion, SkippedConfig, previous_target, target_at
 from gitmesh.app.edits.save_edits import Changes, MeshEdit
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.arguments import require_assignment
-from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import git_output, has_uncommitted
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.image_overrides import module_with_images
@@ -30,8 +22,8 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.core.resolve.choose import follows_choose
-from gitmesh.repo.git.approved_commit import deployed_commits
-from gitmesh.repo.git.history import distinct_versions
+from gitmesh.report.serving import Serving, serving_versions
+from gitmesh.report.status import MeshStatus
 
 _MOVES = (Verb.MOVE_DATA, Verb.MOVE_DIRECTORY)
 _DATA_RISKS = (Verb.UPGRADE_DATA, Verb.BEGIN_EMPTY, Verb.DROP_VOLUME, Verb.CANCEL_TRANSFER)
@@ -42,8 +34,10 @@ class Rollback(Struct, frozen=True, kw_only=True):
 
     service: str
     commit: str
-    description: str
-    """The commit's short ID, date and subject."""
+    skipped: Sequence[SkippedConfig]
+    """The later configurations that are known to have failed, newest first."""
+    notes: Sequence[str]
+    """The warnings that need no confirmation."""
     edit: MeshEdit
     change: PlannedChange
     others: Sequence[str]
@@ -54,27 +48,19 @@ class Rollback(Struct, frozen=True, kw_only=True):
     """Whether the node kept or restored a version from before the change that is undone."""
 
 
-class _Version(Struct, frozen=True):
-    """An `earlier` commit, and the working tree with the service `restored` from that commit."""
-
-    earlier: Checkout
-    restored: Checkout
-
-
-def plan_rollback(checkout: Checkout, name: str, to: str | None, on_previous: Collection[str]) -> Rollback:
+def plan_rollback(checkout: Checkout, name: str, to: str | None, status: MeshStatus | None) -> Rollback:
     """Plan a service's return to the revision `to` (default: its previous deployed configuration).
 
-    The services `on_previous` already serve a version from before the deployed one.
+    `status` shows which configurations failed and which version is serving, if it could be read.
     Raises CommandError, RepoError, and UnresolvedCommitError if the mesh refuses that configuration.
     """
     _check_not_removed(checkout.require_settings(), name)
     service = require_assignment(checkout, name)
-    cautions: list[str] = []
     if to is None:
-        version, cautions = _choose_version(checkout, service)
-    else:
-        version = _version_at(checkout, service, to, across_moves=True)
-        on_previous = ()  # the commit may be older than the version that is serving
+        target, on_previous = previous_target(checkout, service, status), _serving_previous(status)
+    else:  # the commit may be older than the version that is serving
+        target, on_previous = target_at(checkout, service, to, status), set()
+    version, cautions = target.version, list(target.doubts)
     changes = _changes_between(checkout, version.restored)
     if changes and has_uncommitted(checkout.folder, *changes):
         raise CommandError(
@@ -95,13 +81,25 @@ def plan_rollback(checkout: Checkout, name: str, to: str | None, on_previous: Co
     return Rollback(
         service=service.id,
         commit=commit,
-        description=git_output(checkout.folder, "log", "-1", "--format=%h (%cs, %s)", commit) or commit,
+        skipped=target.skipped,
+        notes=target.notes,
         edit=MeshEdit(checkout, changes or up_to_date, [service.id, *others]),
         change=change,
         others=others,
         cautions=cautions,
         is_serving_previous=service.id in on_previous,
     )
+
+
+def describe_commit(checkout: Checkout, commit: str) -> str:
+    """Return a commit's short ID, date and subject."""
+    return git_output(checkout.folder, "log", "-1", "--format=%h (%cs, %s)", commit) or commit
+
+
+def _serving_previous(status: MeshStatus | None) -> set[str]:
+    """Return the services that report serving a version from before the deployed one."""
+    versions = serving_versions(status) if status else {}
+    return {id_ for id_, serving in versions.items() if serving is Serving.PREVIOUS}
 
 
 def _check_not_removed(checkout: Checkout, name: str) -> None:
@@ -118,79 +116,6 @@ def _check_not_removed(checkout: Checkout, name: str) -> None:
                 f"{name} was removed in {commit}; to add it again with its settings, restore its assignment",
                 f"{restore} && gitmesh sync --commit",
             )
-
-
-def _choose_version(checkout: Checkout, service: Assignment) -> tuple[_Version, list[str]]:
-    """Return the latest deployed version that differs from the working tree, and any doubts about it."""
-    deployed = deployed_commits(checkout.folder, checkout.mesh.branch)
-    commits = distinct_versions(checkout.folder, deployed, config_paths(checkout.mesh, service))
-    previous = _next_version(checkout, service, commits)
-    try:
-        older = _next_version(previous.restored, service, commits)
-    except CommandError:
-        older = None
-    is_deployed = previous.earlier.commit == deployed[0]
-    doubts = ["origin could not be fetched, so later deployments may exist"] if checkout.fetch_failed else []
-    if older and not service_differs(checkout, older.restored, service.id):
-        if is_deployed:  # repeating the command must not cancel a rollback that is on its way
-            return _Version(older.earlier, checkout), []
-        doubts.append("this configuration was already rolled back once; to go further back, pass --to COMMIT")
-    elif is_deployed:
-        doubts.append(f"the latest change to {service.id} is not deployed, and only that change is undone")
-    return previous, doubts
-
-
-def _next_version(checkout: Checkout, service: Assignment, commits: Iterator[str]) -> _Version:
-    """Consume `commits` up to the first that configures the service differently. Raises CommandError."""
-    for commit in commits:
-        version = _version_at(checkout, service, commit)
-        if service_differs(checkout, version.restored, service.id):
-            return version
-    if checkout.resolve()[1]:
-        raise RefusedError("the mesh has problems that this rollback cannot fix", "gitmesh check")
-    if git_output(checkout.folder, "rev-parse", "--is-shallow-repository") == "true":
-        raise CommandError("this shallow clone lacks the earlier deployments", "git fetch --unshallow")
-    raise _no_earlier_error(service)
-
-
-def _version_at(
-    checkout: Checkout, service: Assignment, revision: str, *, across_moves: bool = False
-) -> _Version:
-    earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
-    if service.id in earlier.mesh.assignments:
-        return _Version(earlier, with_earlier_config(checkout, earlier, service))
-    for each in earlier.assignments_of(service.module):
-        if each.id not in mesh.assignments and each.node in mesh.nodes:
-            if not across_moves:
-                raise RefusedError(
-                    f"{service.id} ran on {each.node} before, and a rollback does not move services\n"
-                    f"to run an earlier configuration on {service.node}, pass --to COMMIT",
-                    f"gitmesh move {service.id} {each.node}",
-                )
-            moved = _as_if_moved(earlier, each, checkout, service)
-            if service.id in moved.mesh.assignments:
-                return _Version(moved, with_earlier_config(checkout, moved, service))
-    raise _no_earlier_error(service)
-
-
-def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service: Assignment) -> Checkout:
-    """Return `earlier` with the assignment `was` on the service's node, which may have joined later."""
-    node_file = f"nodes/{service.node}.yaml"
-    changes = rename_in_files(earlier, {was.id: service.id})
-    changes[node_file] = current.files.get(node_file)
-    return replace(earlier.with_files(changes), commit=earlier.commit)
-
-
-def _no_earlier_error(service: Assignment) -> RefusedError:
-    shared = (
-        "\nto undo an edit of a file that this instance shares, revert it with git"
-        if service.instance_of
-        else ""
-    )
-    return RefusedError(
-        f"{service.id} has no earlier deployed configuration\n"
-        f"a rollback does not undo an addition, a rename, a stop, a restore or a secret's new value{shared}"
-    )
 
 
 def _changes_between(old: Checkout, new: Checkout) -> Changes:
@@ -273,7 +198,7 @@ def _replaces_migrating_image(deployed: Module, restored: Module) -> bool:
     return False
 
 
-def _lasting_changes(version: _Version, service: Assignment) -> Iterator[str]:
+def _lasting_changes(version: EarlierVersion, service: Assignment) -> Iterator[str]:
     """Yield the later changes that stay, because the operator may have meant to undo one of them."""
     then, now = version.earlier.mesh, version.restored.mesh
     if service.restore and service.restore != then.assignments[service.id].restore:

@@ -49,7 +49,6 @@ from gitmesh.report.rollouts import RolloutProgress, rollout_progress
 from gitmesh.report.rotations import awaits_resume, rotation_condition, running_rotations
 from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
-from gitmesh.report.serving import Serving, serving_versions
 from gitmesh.report.status import FAILED, RETIRED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
@@ -303,15 +302,14 @@ def status_reader(
     return lambda: status_of(_fetch_verified(checkout, credentials, mail=True), credentials, seen)
 
 
-def serving_previous(checkout: Checkout) -> set[str]:
-    """Return the services that report serving a version from before the deployed one, if known."""
+def status_if_readable(checkout: Checkout) -> MeshStatus | None:
+    """Return the status, or None, for a command that must also work without access to the mailbox."""
     if checkout.fetch_failed:
-        return set()
+        return None
     try:
-        versions = serving_versions(collect_status(checkout.folder))
+        return collect_status(checkout.folder)
     except (CommandError, RepoError, VerificationError):
-        return set()  # a rollback must also work without access to the mailbox
-    return {id_ for id_, serving in versions.items() if serving is Serving.PREVIOUS}
+        return None
 
 
 def fetch_with_reports(repo: Path | None, credentials: Path | None) -> PublishedMesh:

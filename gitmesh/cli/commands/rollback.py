@@ -17,6 +17,7 @@ from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.app.edits.rollback import Rollback
+    from gitmesh.app.workspace.checkout import Checkout
 
 
 @click.command(epilog="Example: gitmesh rollback gitea --sync")
@@ -35,8 +36,8 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
     """Return a service to its previous configuration.
 
     Restores the settings and the module that were deployed before the service's last change, and shows the
-    plan. Changes to other services stay. If a shared file affects them, or the data may not suit the earlier
-    image, the command asks first.
+    plan. Configurations that are known to have failed are skipped. Changes to other services stay. If a
+    shared file affects them, or the data may not suit the earlier image, the command asks first.
 
     Data, secret values, moves and stops are never rolled back. To reset the data too, use `gitmesh restore`.
     """
@@ -44,7 +45,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
     from gitmesh.app.edits.rollback import plan_rollback
     from gitmesh.app.edits.save_edits import name_change
     from gitmesh.app.publish.titles import describe_new_images
-    from gitmesh.app.status.mesh_status import serving_previous
+    from gitmesh.app.status.mesh_status import status_if_readable
     from gitmesh.app.workspace.behind_main import open_to_edit
     from gitmesh.cli.output.edits import save_and_print
     from gitmesh.cli.output.refusals import exit_refused
@@ -52,12 +53,12 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
     with report_errors_as(form):
         try:
             checkout = open_to_edit(repo, fetch=True)
-            planned = plan_rollback(checkout, service, to, serving_previous(checkout))
+            planned = plan_rollback(checkout, service, to, status_if_readable(checkout))
         except UnresolvedCommitError as refused:
             exit_refused(refused.refusals, refused.checkout.files, form, "nothing is rolled back")
         if form == "text":
-            _print_plan(planned)
-        for caution in planned.cautions:
+            _print_plan(planned, checkout)
+        for caution in (*planned.notes, *planned.cautions):
             click.echo(safe(f"warning: {caution}"), err=True)
         if planned.cautions and not yes:
             unanswered = UsageError("nothing was written; to accept the warnings, pass --yes")
@@ -67,16 +68,25 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
         name_change(
             f"Roll back to {images}" if images else f"Roll back {planned.service} to {planned.commit[:7]}"
         )
-        summary = {"to": planned.commit, "others": planned.others, "warnings": planned.cautions}
+        summary = {
+            "to": planned.commit,
+            "others": planned.others,
+            "warnings": planned.cautions,
+            "skipped": [{"commit": each.commit, "reason": each.reason} for each in planned.skipped],
+        }
         save_and_print(planned.edit, form, {"rollback": summary})
 
 
-def _print_plan(planned: Rollback) -> None:
+def _print_plan(planned: Rollback, checkout: Checkout) -> None:
+    from gitmesh.app.edits.rollback import describe_commit
     from gitmesh.cli.output.refusals import print_warnings
     from gitmesh.report.plan import as_text
 
     change = planned.change
-    click.echo(safe(f"{planned.service} returns to its configuration at {planned.description}"))
+    for each in planned.skipped:
+        click.echo(safe(f"skipping {describe_commit(checkout, each.commit)}, which failed: {each.reason}"))
+    target = describe_commit(checkout, planned.commit)
+    click.echo(safe(f"{planned.service} returns to its configuration at {target}"))
     click.echo(as_text(change.plan, "", verbose=False))
     if planned.is_serving_previous:
         click.echo(f"{planned.service} already serves a previous version, so it may need no restart")

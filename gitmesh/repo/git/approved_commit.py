@@ -38,21 +38,23 @@ def approved_commit(repo: Path, branch: str) -> str | None:
     for ref in (f"refs/remotes/origin/{branch}", f"refs/heads/{branch}"):
         done = query_git(repo, "cat-file", "blob", f"{ref}:approval.json")
         if done.returncode == 0:
-            return _approval_source_commit(done.stdout)
+            source = _approval_source(done.stdout)
+            return source[1] if source else None
     return None
 
 
-def deployed_commits(clone: Path, branch: str) -> list[str]:
-    """Return the source commits of all fetched deployments, newest first. Raises `DamagedRepoError`.
+def deployed_commits(clone: Path, branch: str) -> dict[int, str]:
+    """Return the source commits of all fetched approvals by number, newest first.
 
     Signatures are not verified, so commits that are not on origin's main are left out.
+    Raises `DamagedRepoError`.
     """
     history = ("rev-list", "--first-parent", f"refs/remotes/origin/{branch}", "--", "approval.json")
     deploys = query_git(clone, *history).stdout.decode().split()
     on_main = set(query_git(clone, "rev-list", "refs/remotes/origin/main", "--").stdout.decode().split())
     approvals = files_at(clone, [f"{each}:approval.json" for each in deploys])
-    sources = dict.fromkeys(_approval_source_commit(blob) for blob in approvals if blob)
-    return [each for each in sources if each and each in on_main]
+    sources = filter(None, (_approval_source(blob) for blob in approvals if blob))
+    return {seq: commit for seq, commit in sources if commit in on_main}
 
 
 def default_base_revision(repo: Path) -> str:
@@ -61,7 +63,8 @@ def default_base_revision(repo: Path) -> str:
     return "origin/main" if done.stdout else "HEAD"
 
 
-def _approval_source_commit(blob: bytes) -> str | None:
+def _approval_source(blob: bytes) -> tuple[int, str] | None:
+    """Return an approval's number and source commit, or None if it is malformed."""
     # Imported lazily: checking a mesh that was never deployed reads no signed documents.
     from gitmesh.trust.envelope import DocumentKind, read_unverified
     from gitmesh.trust.errors import VerificationError
@@ -70,8 +73,8 @@ def _approval_source_commit(blob: bytes) -> str | None:
         payload = read_unverified(blob, DocumentKind.APPROVAL).payload
     except VerificationError:
         return None
-    match payload.get("source"):
-        case {"commit": str(commit)} if _COMMIT.fullmatch(commit):
-            return commit
+    match payload:
+        case {"seq": int(seq), "source": {"commit": str(commit)}} if _COMMIT.fullmatch(commit):
+            return seq, commit
         case _:
             return None

@@ -84,7 +84,7 @@ def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> Non
     world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
     world.write(MODULE, f"# reviewed\n{(world.mesh / MODULE).read_text()}")
     deploy(world)
-    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": []}
+    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": [], "skipped": []}
     assert changed_since(world, good) == ["assignments/sparta/postgres.yaml", "mesh.yaml", MODULE]
     deploy(world)
 
@@ -92,7 +92,7 @@ def test_a_merge_is_undone_for_one_service_only(world: World, style: str) -> Non
 def test_connection_settings_are_undone_instead_of_an_older_change(world: World) -> None:
     good = deploy(world, "set gitea@athens env.A=1 connects=node:athens:22")
     deploy(world, "set gitea@athens outbound=none connects=node:athens:25")
-    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": []}
+    assert roll_back(world)["rollback"] == {"to": good, "others": [], "warnings": [], "skipped": []}
     assert not changed_since(world, good)
 
 
@@ -104,7 +104,12 @@ def test_repeating_never_returns_to_the_bad_version_unasked(world: World) -> Non
         assert not changed_since(world, good)
     deploy(world)
     roll_back(world, code=2)
-    assert roll_back(world, "gitea --yes")["rollback"]["to"] == bad
+    roll_back(world, "gitea --yes", code=2)
+    roll_back(world, f"gitea --to {bad}")
+    deploy(world)
+    for _ in range(2):
+        roll_back(world)
+        assert not changed_since(world, good)
     deploy(world)
     roll_back(world, f"gitea --to {first}")
     assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values

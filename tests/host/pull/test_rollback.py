@@ -34,10 +34,10 @@ KEY = "run/gitmesh/secrets/web@athens/web/run/secrets/key"
 
 
 class GreetingRuntime(FilesRuntime):
-    """A runtime whose containers are unhealthy if GREETING is `bad`."""
+    """A runtime whose containers are unhealthy if GREETING starts with `bad`."""
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
-        works = filled.containers[container].env.get("GREETING") != "bad"
+        works = not filled.containers[container].env.get("GREETING", "").startswith("bad")
         return Health(HealthState.HEALTHY) if works else Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 
 

@@ -1,0 +1,265 @@
+"""Choose the deployed configuration that a rollback returns to (G6)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.app.edits.earlier_config import config_paths, service_differs, with_earlier_config
+from gitmesh.app.edits.rename_edits import rename_in_files
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import git_output
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.service_outcomes import (
+    CHANGE_FAILURES,
+    ConfigOutcome,
+    ConfigResult,
+    failure_reason,
+    outcome_of_approval,
+)
+from gitmesh.repo.git.approved_commit import deployed_commits
+from gitmesh.repo.git.history import distinct_versions
+from gitmesh.report.status import MeshStatus
+
+
+class EarlierVersion(Struct, frozen=True):
+    """An `earlier` commit, and the working tree with the service `restored` from that commit."""
+
+    earlier: Checkout
+    restored: Checkout
+
+
+class SkippedConfig(Struct, frozen=True):
+    """A configuration that `commit` introduced, and that failed for `reason`."""
+
+    commit: str
+    reason: Reason
+
+
+class RollbackTarget(Struct, frozen=True):
+    """The chosen version. The operator must confirm the `doubts`, but only read the `notes`."""
+
+    version: EarlierVersion
+    skipped: Sequence[SkippedConfig] = ()
+    doubts: Sequence[str] = ()
+    notes: Sequence[str] = ()
+
+
+class _DeployedConfig(Struct, frozen=True):
+    """Consecutive deployments with the same files for the service. `commits` lists them, newest first."""
+
+    version: EarlierVersion
+    commits: Sequence[str]
+    outcome: ConfigOutcome | None
+
+    @property
+    def failure(self) -> Reason | None:
+        return self.outcome.reason if self.outcome else None
+
+
+class _HistorySearch(Struct):
+    """The configurations that matter to a rollback, collected from the newest deployment backwards."""
+
+    checkout: Checkout
+    service: str
+    deployed: _DeployedConfig | None = None
+    current: _DeployedConfig | None = None
+    """The latest deployment of the working tree's configuration."""
+    failed: list[_DeployedConfig] = field(default_factory=list)
+    """The failed configurations after `previous`."""
+    previous: _DeployedConfig | None = None
+    """The latest other configuration that is not known to have failed."""
+    older: _DeployedConfig | None = None
+    returned_to: _DeployedConfig | None = None
+    """A deployment of the working tree's configuration before all of `previous`, which was thus undone."""
+
+    def add(self, config: _DeployedConfig) -> bool:
+        """Take the next older configuration, and return whether the search is complete."""
+        self.deployed = self.deployed or config
+        if not service_differs(self.checkout, config.version.restored, self.service):
+            self.current = self.current or config
+            if (self.previous or self.failed) and not self.current.failure:
+                self.returned_to = config
+                return self.previous is None
+        elif self.previous and self._are_equal(self.previous, config):
+            self.returned_to = None  # of two alternating configurations, the first one is the base
+        elif any(self._are_equal(each, config) for each in self.failed):
+            pass  # the latest outcome counts
+        elif config.failure:
+            if self.previous is None:
+                self.failed.append(config)
+        elif self.previous is None:
+            self.previous = config
+        else:
+            self.older = config
+        return self.older is not None
+
+    @property
+    def skipped(self) -> list[SkippedConfig]:
+        return [SkippedConfig(each.commits[-1], each.failure) for each in self.failed if each.failure]
+
+    def _are_equal(self, one: _DeployedConfig, other: _DeployedConfig) -> bool:
+        """Return whether both run the service alike. Equal refusals would hide their differences."""
+        first, second = one.version.restored, other.version.restored
+        return not first.resolve()[1] and not service_differs(first, second, self.service)
+
+
+def previous_target(checkout: Checkout, service: Assignment, status: MeshStatus | None) -> RollbackTarget:
+    """Return the latest deployed version that differs from the working tree and is not known to have failed.
+
+    Repeating a rollback never undoes it. Raises CommandError and RepoError.
+    """
+    search = _search_history(checkout, service, status)
+    previous, deployed = search.previous, search.deployed
+    doubts = ["origin could not be fetched, so later deployments may exist"] if checkout.fetch_failed else []
+    if search.returned_to:
+        if deployed is search.current:
+            raise _already_rolled_back_error(service, search)
+        return RollbackTarget(EarlierVersion(search.returned_to.version.earlier, checkout), search.skipped)
+    assert previous is not None and deployed is not None
+    if deployed is not search.current:
+        effect = "only that change is undone" if deployed is previous else "is undone too"
+        doubts.append(f"the latest change to {service.id} is not deployed, and {effect}")
+    notes = []
+    if deployed.failure and previous.outcome is None and search.older:
+        notes.append(
+            "no report shows whether that configuration worked; "
+            f"if it failed too, run: {_command_for(service, search.older)}"
+        )
+    return RollbackTarget(previous.version, search.skipped, doubts, notes)
+
+
+def target_at(
+    checkout: Checkout, service: Assignment, revision: str, status: MeshStatus | None
+) -> RollbackTarget:
+    """Return the version at `revision`, even if it has failed. Raises CommandError and RepoError."""
+    version = _version_at(checkout, service, revision, across_moves=True)
+    outcome = _outcomes_by_commit(checkout, service, status).get(version.earlier.commit or "")
+    if outcome and outcome.reason:
+        return RollbackTarget(version, notes=[f"that configuration has failed before ({outcome.reason})"])
+    return RollbackTarget(version)
+
+
+def _search_history(checkout: Checkout, service: Assignment, status: MeshStatus | None) -> _HistorySearch:
+    """Return a search that has found `previous` or `returned_to`. Raises CommandError."""
+    search = _HistorySearch(checkout, service.id)
+    try:
+        for config in _deployed_configs(checkout, service, status):
+            if search.add(config):
+                break
+    except CommandError as error:
+        if search.previous:
+            return search
+        if not search.failed:
+            raise
+        names = ", ".join(f"{each.commit[:7]} ({each.reason})" for each in search.skipped)
+        message = f"skipped because they failed: {names}; to use one anyway, pass --to COMMIT"
+        raise type(error)(f"{error.message}\n{message}", error.command) from None
+    return search
+
+
+def _deployed_configs(
+    checkout: Checkout, service: Assignment, status: MeshStatus | None
+) -> Iterator[_DeployedConfig]:
+    """Yield the service's deployed configurations, newest first. Always ends by raising CommandError."""
+    outcomes = _outcomes_by_commit(checkout, service, status)
+    commits = list(outcomes)
+    changes = set(distinct_versions(checkout.folder, commits, config_paths(checkout.mesh, service)))
+    starts = [index for index, commit in enumerate(commits) if commit in changes]
+    for start, end in zip(starts, [*starts[1:], None], strict=False):
+        alike = commits[start:end]
+        outcome = next(filter(None, map(outcomes.get, alike)), None)
+        yield _DeployedConfig(_version_at(checkout, service, alike[0]), alike, outcome)
+    if checkout.resolve()[1]:
+        raise RefusedError("the mesh has problems that this rollback cannot fix", "gitmesh check")
+    if git_output(checkout.folder, "rev-parse", "--is-shallow-repository") == "true":
+        raise CommandError("this shallow clone lacks the earlier deployments", "git fetch --unshallow")
+    raise _no_earlier_error(service)
+
+
+def _outcomes_by_commit(
+    checkout: Checkout, service: Assignment, status: MeshStatus | None
+) -> dict[str, ConfigOutcome | None]:
+    """Return every deployed commit, newest first, with the service's latest known outcome there."""
+    approvals = deployed_commits(checkout.folder, checkout.mesh.branch)
+    reported = _reported_outcomes(status, service, approvals) if status else ()
+    known = [each for each in reported if each.result is not ConfigResult.UNKNOWN]
+    found: dict[str, ConfigOutcome | None] = {}
+    for number, commit in approvals.items():
+        found[commit] = found.get(commit) or outcome_of_approval(known, number)
+    return found
+
+
+def _reported_outcomes(
+    status: MeshStatus, service: Assignment, approvals: Mapping[int, str]
+) -> Sequence[ConfigOutcome]:
+    """Return the node's list. Before format 0.5.0, only a failure of the deployed commit is known."""
+    node = next((each for each in status.nodes if each.node == service.node), None)
+    if node is None:
+        return ()
+    if service.id in node.outcomes:
+        return node.outcomes[service.id]
+    own = (each for each in node.conditions if each.subject == service.id and each.reason in CHANGE_FAILURES)
+    reason = failure_reason(own) if node.has_accepted(status.seq) else None
+    numbers = [number for number, commit in approvals.items() if commit == status.commit]
+    return [ConfigOutcome(each, each, ConfigResult.FAILED, status.now, reason) for each in numbers if reason]
+
+
+def _already_rolled_back_error(service: Assignment, search: _HistorySearch) -> UsageError:
+    undone = search.previous or search.failed[0]
+    further = (
+        _command_for(service, search.older) if search.older else f"gitmesh rollback {service.id} --to COMMIT"
+    )
+    return UsageError(
+        f"{service.id} has already returned to an earlier configuration; nothing was written\n"
+        f"to deploy the configuration that was undone, run: {_command_for(service, undone)}\n"
+        f"to go further back, run: {further}"
+    )
+
+
+def _command_for(service: Assignment, config: _DeployedConfig) -> str:
+    return f"gitmesh rollback {service.id} --to {config.commits[0][:12]}"
+
+
+def _version_at(
+    checkout: Checkout, service: Assignment, revision: str, *, across_moves: bool = False
+) -> EarlierVersion:
+    earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
+    if service.id in earlier.mesh.assignments:
+        return EarlierVersion(earlier, with_earlier_config(checkout, earlier, service))
+    for each in earlier.assignments_of(service.module):
+        if each.id not in mesh.assignments and each.node in mesh.nodes:
+            if not across_moves:
+                raise RefusedError(
+                    f"{service.id} ran on {each.node} before, and a rollback does not move services\n"
+                    f"to run an earlier configuration on {service.node}, pass --to COMMIT",
+                    f"gitmesh move {service.id} {each.node}",
+                )
+            moved = _as_if_moved(earlier, each, checkout, service)
+            if service.id in moved.mesh.assignments:
+                return EarlierVersion(moved, with_earlier_config(checkout, moved, service))
+    raise _no_earlier_error(service)
+
+
+def _as_if_moved(earlier: Checkout, was: Assignment, current: Checkout, service: Assignment) -> Checkout:
+    """Return `earlier` with the assignment `was` on the service's node, which may have joined later."""
+    node_file = f"nodes/{service.node}.yaml"
+    changes = rename_in_files(earlier, {was.id: service.id})
+    changes[node_file] = current.files.get(node_file)
+    return replace(earlier.with_files(changes), commit=earlier.commit)
+
+
+def _no_earlier_error(service: Assignment) -> RefusedError:
+    shared = (
+        "\nto undo an edit of a file that this instance shares, revert it with git"
+        if service.instance_of
+        else ""
+    )
+    return RefusedError(
+        f"{service.id} has no earlier deployed configuration\n"
+        f"a rollback does not undo an addition, a rename, a stop, a restore or a secret's new value{shared}"
+    )

@@ -1,0 +1,123 @@
+"""Nodes report which configurations worked, and `gitmesh rollback` skips the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.core.model.health import Health, HealthState
+from gitmesh.core.model.service_outcomes import ConfigResult
+from gitmesh.host.apply import outcome_log
+from gitmesh.host.pull.steps import apply
+from tests.cli.commands.test_rollback import changed_since, roll_back
+from tests.host.pull.test_rollback import WEB, GreetingRuntime, create_runtime, greeting
+from tests.world import World
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+HEALTHY, FAILED = ConfigResult.HEALTHY, ConfigResult.FAILED
+MODULE = WEB.replace("requires:\n  key: {module: secret}\n", "").replace(", KEY: {file: '${key:value}'}", "")
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    monkeypatch.setattr(apply, "create_runtime", create_runtime)
+    made = World.begin(tmp_path)
+    monkeypatch.setattr("time.time", lambda: made.now)
+    made.write("assignments/athens/web.yaml", "")
+    return made
+
+
+def release(world, text=None):
+    """Deploy a new GREETING or the working tree, let the node judge it, and return the commit."""
+    if text:
+        world.write("modules/web/module.yaml", MODULE % ("a" * 64, text))
+    commit = world.commit_push()
+    assert world.deploy().refusals == ()
+    settle(world)
+    return commit
+
+
+def settle(world):
+    for _ in range(2):
+        world.pull("athens", world.pass_time(150))
+
+
+def results(world):
+    (node,) = (each for each in collect_status(world.mesh).nodes if each.node == "athens")
+    return [each.result for each in node.outcomes.get("web@athens", ())]
+
+
+def skipped(summary):
+    return [(each["commit"], each["reason"]) for each in summary["skipped"]]
+
+
+@pytest.mark.rule("G6")
+def test_rollback_skips_failed_configurations(world):
+    good, first = release(world, "good"), release(world, "bad")
+    world.edit("assignments/sparta/postgres.yaml", ["values", "env.A"], "1")
+    release(world)
+    second = release(world, "bad-with-debugging")
+    assert results(world) == [HEALTHY, FAILED, FAILED]
+    summary = roll_back(world, "web")["rollback"]
+    assert (summary["to"], skipped(summary), summary["warnings"]) == (good, [(first, "rolled-back")], [])
+
+    summary = roll_back(world, "web")["rollback"]
+    assert (summary["to"], skipped(summary)) == (good, [(second, "rolled-back"), (first, "rolled-back")])
+    release(world)
+    assert (greeting(world), results(world)[-1]) == ("good", HEALTHY)
+    roll_back(world, "web --yes", code=2)
+    assert roll_back(world, f"web --to {first}")["rollback"]["to"] == first
+
+
+def test_a_service_that_never_worked_has_no_target(world):
+    first, _ = release(world, "bad"), release(world, "bad-too")
+    assert first[:7] in roll_back(world, "web --yes", code=3)["error"]["message"]
+
+
+def test_neither_an_outage_nor_a_stop_changes_an_outcome(world, monkeypatch):
+    good = release(world, "good")
+    with monkeypatch.context() as patched:
+        patched.setattr(
+            GreetingRuntime, "health", lambda *_: Health(HealthState.UNHEALTHY, "its database is down")
+        )
+        settle(world)
+        assert "web@athens" in {each.subject for each in world.pull("athens").failed}
+    release(world, "bad")
+    world.edit("assignments/athens/web.yaml", ["stopped"], True)
+    release(world)
+    release(world, "changed-while-stopped")
+    assert results(world) == [HEALTHY, FAILED, ConfigResult.UNKNOWN]
+    assert roll_back(world, "web")["rollback"]["to"] == good
+
+
+def test_the_list_is_bounded_and_survives_damage(world, monkeypatch):
+    monkeypatch.setattr(outcome_log, "MAX_OUTCOMES", 2)
+    for text in ("good", "bad", "better"):
+        release(world, text)
+    assert results(world) == [FAILED, HEALTHY]
+    (world.root("athens") / "var/lib/gitmesh/outcomes.json").write_text("[")
+    release(world, "best")
+    assert results(world) == [HEALTHY]
+
+
+def test_older_formats_use_the_current_report(world):
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    good, bad = release(world, "good"), release(world, "bad")
+    assert results(world) == []
+    world.write("modules/web/module.yaml", MODULE % ("a" * 64, "undeployed"))
+    world.commit_push()
+    assert skipped(roll_back(world, "web --yes")["rollback"]) == [(bad, "rolled-back")]
+    assert not changed_since(world, good)
+
+
+def test_skipping_keeps_the_migration_check(world):
+    data = "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}\n"
+    module = f"{MODULE}    mounts: {{/data: data}}\n{data}"
+    commits = []
+    for digit, text in (("a", "good"), ("b", "bad"), ("b", "bad-with-debugging")):
+        world.write("modules/web/module.yaml", module % (digit * 64, text))
+        commits.append(release(world))
+    roll_back(world, "web", code=2)
+    summary = roll_back(world, "web --yes")["rollback"]
+    assert (summary["to"], skipped(summary)) == (commits[0], [(commits[1], "unhealthy")])
+    assert len(summary["warnings"]) == 1
