@@ -55,7 +55,11 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     report = backups_of(status)
     stopped = {id_ for node in status.nodes for id_, state in node.assignments.items() if state == STOPPED}
     sets = {name: each for name, each in report.sets.items() if each.due or (each.points and name in stopped)}
-    saved = {name: each for name, each in sets.items() if each.points}
+    conditions = [each for node in status.nodes for each in node.conditions]
+    failed = {each.subject for each in conditions if each.reason == Reason.BACKUP_FAILED}
+    # A stopped service has a due backup only until its last writes are saved.
+    unsaved = [name for name, each in sets.items() if name in stopped and (each.due or name in failed)]
+    saved = {name: each for name, each in sets.items() if each.points and name not in unsaved}
     for is_verified in (True, False):
         if group := {name: each for name, each in saved.items() if bool(each.verified) == is_verified}:
             oldest = format_ago(min(each.points[-1].time for each in group.values()), status.now)
@@ -63,10 +67,13 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
             verified = f"verified: {age}" if is_verified else "awaiting verification"
             label = "least recent" if len(group) > 1 else "last"
             yield f"backed up: {join_with_and(group)} ({label} backup: {oldest}; {verified})"
+    for name in unsaved:
+        if points := sets[name].points:
+            last = format_ago(points[-1].time, status.now)
+            yield f"awaiting a final backup: {name}, which is stopped (last backup: {last})"
     # During a move, the new node has not yet listed the points that the old node took.
-    conditions = (each for node in status.nodes for each in node.conditions)
     moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
-    if missing := [name for name in sets if name not in saved and name not in moving]:
+    if missing := [name for name, each in sets.items() if not each.points and name not in moving]:
         yield f"no backup yet: {join_with_and(missing)}"
     yield from _fallback_lines(report.sets, status.now)
     yield from progress_lines(report.sets)
