@@ -79,6 +79,8 @@ def sign_in_all(
             except SessionLimitError:
                 _confirm_sign_in(provision_result, check.secret, value)
             except (BackendTimeoutError, RejectedError, UnfilledHoleError) as error:
+                if spec.stopped and isinstance(error, UnfilledHoleError):
+                    continue  # a provider that has moved while stopped issues the login once it runs
                 why = (
                     f"{error}; {_missing_resource_hint(spec, name)}"
                     if isinstance(error, ResourceGoneError)
