@@ -15,7 +15,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import TransferPhase, restore_id
 from gitmesh.report.causes import Cause
 from gitmesh.report.overview import Overview
-from gitmesh.report.status import APPLIED, MeshStatus
+from gitmesh.report.status import AT_GOAL, MeshStatus
 
 _PATIENCE_SECONDS = 150
 """How long a failure may last. Nodes report the lost data as a failure until all of them have pulled."""
@@ -85,9 +85,9 @@ def restore_phase(checkout: Checkout, status: MeshStatus, id_: str) -> TransferP
 
 
 def is_running(status: MeshStatus, ids: Collection[str]) -> bool:
-    """Return whether the assignments run as main defines them, with no transfer or other problem."""
+    """Return whether the assignments run or are stopped as in main, with no transfer or other problem."""
     current = (each.assignments for each in status.nodes if each.has_accepted(status.seq))
-    applied = {id_ for states in current for id_, state in states.items() if state == APPLIED}
+    applied = {id_ for states in current for id_, state in states.items() if state in AT_GOAL}
     return applied.issuperset(ids) and not any(_concerns(each, ids) for each in Overview.of(status).causes)
 
 

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from gitmesh.core.data.copy_commands import server_of
 from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec, RemovedState
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
-from gitmesh.core.model.format_versions import V0_4, can_read
+from gitmesh.core.model.format_versions import V0_4, V0_5, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh_registry import registry_requirement
 from gitmesh.core.model.schedule import in_zone
+from gitmesh.core.model.transfer import Participant
 from gitmesh.core.resolve import backups
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
@@ -72,6 +73,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
         if each.own and each.assignment == id_ and each.takes != "start" and each.of is None
     }
     keys |= {name: resolution.bindings[id_, name].borrowed for name in mesh.assignments[id_].keys_from}
+    can_dump = all(each.reader or not specs[each.provider].stopped for each in databases.values())
     return BackupSet(
         passwords=backups.password_ids(resolution.record, id_),
         directories={
@@ -83,7 +85,7 @@ def _build_set(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_:
         live=marked if can_read(resolution.formats, V0_4) else {},
         keys=keys,
         schedule=in_zone(schedule, mesh.timezone) if schedule else "",
-        scheduled=not is_server and not any(specs[each.provider].stopped for each in databases.values()),
+        scheduled=not is_server and can_dump,
     )
 
 
@@ -109,8 +111,17 @@ def _build_dumps(
                 port=provision.port,
                 name=resource.as_,
                 password=backups.dump_password_id(record, id_, name),
+                reader=_dump_reader(resolution, id_) if specs[provider].stopped else None,
             )
             yield name, dump
+
+
+def _dump_reader(resolution: Resolution, id_: str) -> Participant | None:
+    """Return the assignment's node, or None if nodes may not know how to start a server for a dump."""
+    node = resolution.mesh.nodes[node_of(id_)]
+    if node.keys is None or not can_read(resolution.formats, V0_5):
+        return None
+    return Participant(node.address, node.keys.sign, node.keys.seal, node.keys.epoch)
 
 
 def _uncovered_data(

@@ -9,6 +9,8 @@ from enum import StrEnum
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.model.transfer import Participant
+
 CREDENTIAL = "backup-storage"
 """The handed secret that opens the storage: `USER:PASSWORD`, or an SSH private key for SFTP."""
 DAY = 86400
@@ -74,6 +76,8 @@ class DumpSpec(Struct, frozen=True, kw_only=True):
     port: int
     name: str
     password: str
+    reader: Participant | None = None
+    """If the provider is stopped, the consumer's node, whose report can request a dump (format 0.5.0)."""
 
 
 class BackupSet(Struct, frozen=True, kw_only=True):

@@ -106,6 +106,11 @@ class Transfer(Struct, frozen=True, kw_only=True):
         return {self.leader, node_of(self.writer or self.assignment), *ends}
 
     @property
+    def providers(self) -> set[str]:
+        """Return the servers that export or receive a database or bucket."""
+        return {end.provider for part in self.parts for end in (part.source, part.target) if end.provider}
+
+    @property
     def is_move(self) -> bool:
         """Return whether the data arrives unchanged, unlike in an upgrade or a restore."""
         return not (self.has_source(Storage.CLUSTER) or self.has_source(Storage.POINT))

@@ -7,9 +7,11 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from gitmesh.core.model.format_keys import KeyScope
+from gitmesh.core.model.format_versions import V0_5, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.model.route import FORWARD_AUTH
+from gitmesh.core.model.transfer import Storage, Transfer
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.bindings import Binding, waits_on_provider
 from gitmesh.core.resolve.fields import UnreadableFieldError
@@ -27,13 +29,13 @@ def check_stops(draft: ResolutionDraft) -> Iterator[Refusal]:
         return
     roles = dict.fromkeys(_repository_servers(draft), "serves the mesh's repository")
     roles |= {id_: f"holds `{seat}`" for seat, id_ in draft.holders.items() if seat in DEPLOYING_SEATS}
-    transferred = set(_newly_transferred(draft))
+    transfers = dict(_transfers_that_need_running(draft))
     consumers = _running_consumers(draft.mesh, draft.bindings)
     for each in stopped:
         if each.id in roles:
             yield _refusal(each, f"it {roles[each.id]}, which deployments need")
-        elif each.id in transferred:
-            yield _refusal(each, "a move, restore or upgrade of its data needs it to run")
+        elif each.id in transfers:
+            yield _transfer_refusal(draft.mesh, each, transfers[each.id])
         elif dependants := _dependants(each.id, consumers):
             command = " ".join(("gitmesh stop", *dependants, each.id))
             fixes = [Fix("stop its dependants too", command)] if roles.keys().isdisjoint(dependants) else []
@@ -51,6 +53,22 @@ def _refusal(assignment: Assignment, why: str, *fixes: Fix) -> Refusal:
         assignment.at.child("stopped"),
         answers=(Fix("let it run", f"gitmesh resume {assignment.id}"), *fixes),
     )
+
+
+def _transfer_refusal(mesh: Mesh, assignment: Assignment, transfer: Transfer) -> Refusal:
+    # A command that moves the service reports this before the new ID exists.
+    is_moving = assignment.id == transfer.assignment and transfer.writer not in ("", assignment.id)
+    id_, name = (transfer.writer, assignment.module) if is_moving else (assignment.id, assignment.id)
+    data = "its data" if assignment.id == transfer.assignment else f"the data of {transfer.assignment}"
+    fixes = [Fix("let it run", f"gitmesh resume {name} --sync")]
+    if transfer.has_source(Storage.CLUSTER):
+        action = "be upgraded"
+    else:
+        action = "move" if transfer.is_move else "be restored"
+        fixes.append(raise_release_fix(mesh.gitmesh, "repeat it while the service stays stopped", V0_5))
+    message = f"{id_} is stopped, and must run for {data} to {action}"
+    at = assignment.at.child("stopped")
+    return Refusal(Code.SERVICE_STOPPED, assignment.id, message, at, answers=tuple(fixes))
 
 
 def _running_consumers(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[str, set[str]]:
@@ -74,13 +92,16 @@ def _dependants(id_: str, consumers: Mapping[str, set[str]]) -> list[str]:
     return sorted(found)
 
 
-def _newly_transferred(draft: ResolutionDraft) -> Iterator[str]:
-    """Yield the services in the transfers that this commit requests. A stop waits for earlier transfers."""
+def _transfers_that_need_running(draft: ResolutionDraft) -> Iterator[tuple[str, Transfer]]:
+    """Yield each service that must run for a transfer of this commit. A stop waits for earlier transfers.
+
+    An upgrade needs the old server. Before 0.5.0, nodes cannot transfer any data of a stopped service.
+    """
     for id_, each in draft.next_record.transfers.items():
-        if id_ not in draft.record.transfers:
-            yield each.spec.assignment
-            for part in each.spec.parts:
-                yield from (part.source.provider, part.target.provider)
+        needs_running = each.spec.has_source(Storage.CLUSTER) or not can_read(draft.formats, V0_5)
+        if needs_running and id_ not in draft.record.transfers:
+            for service in (each.spec.assignment, *each.spec.providers):
+                yield service, each.spec
 
 
 def _repository_servers(draft: ResolutionDraft) -> Iterator[str]:

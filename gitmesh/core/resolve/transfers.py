@@ -120,12 +120,14 @@ class _TransferPlanner:
 
     def group_moves(self, writers: Mapping[str, str], stored: Record) -> None:
         """Make the moves cut over together, or a consumer would be down while its provider is copied."""
+        # A stopped service has no downtime to save, and its copy must not hold up the others.
+        writers = {id_: old for id_, old in writers.items() if not self.mesh.assignments[id_].stopped}
         if not self._new_moves(writers):
             return
         busy = {each.spec.assignment for each in self.transfers.values()}
         for id_, writer in writers.items():
             entry = self.entries[id_]
-            if id_ not in busy and not (entry.moving or entry.data_at or self.mesh.assignments[id_].stopped):
+            if id_ not in busy and not (entry.moving or entry.data_at):
                 self.start_move(self.mesh.assignments[id_], writer, stored.of(writer), ())  # without parts
         members = self._new_moves(writers)
         for id_ in members:

@@ -45,7 +45,7 @@ class PeerReports(Struct, frozen=True):
             return assignment not in self.runs
         if former is None or former.sign is None:
             return former is not None
-        report = self._cached_report(node, former)
+        report = self.report_of(node, former)
         if report is None or report.runs is None or report.deploy_seq < since:
             return False
         return report.works(assignment) if moved else assignment not in report.runs
@@ -55,7 +55,7 @@ class PeerReports(Struct, frozen=True):
         former = (self.verified.slice.left or {}).get(assignment)
         if former is None or not former.moved:
             return False
-        report = None if former.sign is None else self._cached_report(node_of(assignment), former)
+        report = None if former.sign is None else self.report_of(node_of(assignment), former)
         return report is None or not report.works(assignment)
 
     def first_unconfirmed_stop(self, ran_as: Collection[str]) -> UnconfirmedStop | None:
@@ -71,16 +71,17 @@ class PeerReports(Struct, frozen=True):
         for id_ in ran_as:
             former, node = (self.verified.slice.left or {}).get(id_), node_of(id_)
             if former is not None and former.sign is not None and node != self.installed.node:
-                yield id_, self._cached_report(node, former)
+                yield id_, self.report_of(node, former)
 
     def last_reported_deploy(self, earlier_names: Collection[str]) -> int:
         """Return the latest deploy that this machine reported under any of its names, or 0."""
         own = self.verified.slice
         signer = FormerConsumer(own.sign, own.epoch)
-        found = (self._cached_report(name, signer) for name in sorted({own.node, *earlier_names}))
+        found = (self.report_of(name, signer) for name in sorted({own.node, *earlier_names}))
         return max((each.deploy_seq for each in found if each is not None), default=0)
 
-    def _cached_report(self, node: str, former: FormerConsumer) -> Report | None:
+    def report_of(self, node: str, former: FormerConsumer) -> Report | None:
+        """Return the node's report if the key in `former` signed it. Each node is fetched once."""
         if node not in self.found:
             self.found[node] = self._fetch(node, former)
         return self.found[node]

@@ -154,7 +154,8 @@ def test_provider_stops_and_resumes_with_its_dependants(world: World) -> None:
     assert not git(world.mesh, "diff", "HEAD~")
 
 
-def test_move_of_a_stopped_service_is_refused(world: World) -> None:
+def test_move_of_a_stopped_service_is_refused_in_an_older_format(world: World) -> None:
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
     deploy(world, "stop", "gitea")
     refused = run(world, "move", "gitea", "sparta", code=3)
     assert not git(world.mesh, "status", "-s")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -12,9 +13,10 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from gitmesh.core.data.handover import OUTCOMES
-from gitmesh.core.data.marker import AwaitedContent, Marker
+from gitmesh.core.data.marker import AwaitedContent, Marker, marker_of
 from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
@@ -37,7 +39,6 @@ from gitmesh.host.backup.verify import trust_note, verify_point
 from gitmesh.host.data.journal import load_journals, load_receipts
 from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.open_bundle import OpenedBundle
-from gitmesh.host.fill.result import FilledDirectory
 from gitmesh.host.node.data_lock import data_lock, is_fenced
 from gitmesh.host.node.home import HOME, BusyError
 from gitmesh.host.node.markers import folder_of, marker_in
@@ -47,6 +48,8 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.runtimes.images import fetch_image
+
+_CONNECT_SECONDS = 5
 
 
 def without_pulls(node: LocalNode) -> AbstractContextManager[None]:
@@ -64,7 +67,8 @@ class ApplicationBackup(BackupJob):
         super().__init__(node.root, bundle, id_, self._declared.as_, self._set.passwords)
         self._generation, self.scheduled = len(self._set.passwords), self._set.scheduled
         if self._declared.stopped:
-            self.scheduled = self.scheduled and self._lacks_final_point()
+            has_failed = BackupTask.BACKUP in self.state.failures and self.state.status.due > 0
+            self.scheduled = self.scheduled and (has_failed or self._lacks_final_point())
         # A finished transfer stays declared until a later deployment, which may need an approval.
         journals = load_journals(node.root).values()
         done = {each.transfer.id for each in journals if each.progress.phase is TransferPhase.DONE}
@@ -97,15 +101,19 @@ class ApplicationBackup(BackupJob):
         return not applied.stopped or all(each.time < applied.since for each in self.state.status.points)
 
     def _has_worked(self) -> bool:
-        history = self._node.state.run_histories().get(self.name)
-        return history is not None and bool(history.worked)
+        """Return whether the data is worth saving: the service ran on it, or received it while stopped."""
+        if history := self._node.state.run_histories().get(self.name):
+            return bool(history.worked)
+        applied = self._node.state.applied().assignments.get(self.name)
+        return applied is not None and applied.stopped and bool(applied.bundle)
 
     def follow_stop(self, now: int) -> None:
         """Suspend or restart the saved schedule, so that no backup counts as missed during a stop."""
         status = self.state.status
         if self.state.opened and self.scheduled != bool(status.due):
-            due = next_backup(self.spec.settings.schedule, now) if self.scheduled else 0
-            self.state.status = replace(status, due=due)
+            is_first = all(each.generation != self._generation for each in status.points)
+            due = now if is_first else next_backup(self.spec.settings.schedule, now)
+            self.state.status = replace(status, due=due if self.scheduled else 0)
             self.state.failures.pop(BackupTask.BACKUP, None)
             save_state(self.root, self.identity, self.state)
 
@@ -170,6 +178,10 @@ class ApplicationBackup(BackupJob):
         reason = "restore" if self._lacks_point_after_restore() else "schedule"
         if manual:
             reason, self.state.next_pause = "manual", 0
+        if self._declared.stopped and self._set.scheduled:
+            # Until the point exists, the report shows it as due, which also starts a stopped server.
+            self.state.status = replace(status, due=min(status.due or now, now))
+        self._check_stopped_servers()
         with without_pulls(self._node):
             self._check_no_release_job()
             request = self._request(now, "upgrade" if upgrade else reason)
@@ -186,22 +198,38 @@ class ApplicationBackup(BackupJob):
             save_state(self.root, self.identity, self.state)  # or a pull could repeat the request
             self.root.remove(upgrade_request(self.identity))
 
+    def _check_stopped_servers(self) -> None:
+        for dump in self._set.databases.values():
+            try:
+                if dump.reader:
+                    socket.create_connection((dump.address, dump.port), _CONNECT_SECONDS).close()
+            except OSError:
+                raise BusyError(
+                    f"waiting for the stopped {dump.provider} to start; the point is then taken automatically"
+                ) from None
+
     def _check_no_release_job(self) -> None:
         if runs_release_job(self.root.path, self.name):  # its locks would block the dump
             raise BusyError("its release job is running")
 
+    def _applied_spec(self) -> AssignmentSpec:
+        """Return the applied version, which differs from the declared one while an upgrade waits."""
+        applied = self._node.state.applied().assignments.get(self.name)
+        if applied and applied.stopped:  # its logins may have changed since, and a point needs none of them
+            if declaration := self._node.applied_declaration(self.name):
+                return declaration.assignments[self.name]
+        elif filled := last_applied(self._node).get(self.name):
+            return filled.spec
+        raise BusyError("it has not started on this node")
+
     def _request(self, now: int, reason: str) -> PointRequest:
-        """Describe the applied version, which differs from the declared one while an upgrade waits."""
-        node, chosen = self._node, self._set
-        filled = last_applied(node).get(self.name)
-        if filled is None:
-            raise BusyError("it has not started on this node")
+        node, chosen, spec = self._node, self._set, self._applied_spec()
         applied = node.state.applied().assignments[self.name]
         source = reopen(node, node.state.accepted(applied.bundle or None) or {}, Notes(), older_root=True)
         commit = source.verified.approval.source.commit if source else ""
         folders = {
-            name: self._checked_path(each)
-            for name, each in filled.directories.items()
+            name: self._checked_path(spec, name)
+            for name in spec.directories
             if name in chosen.directories or name not in self._declared.directories
         }
         earlier = [each.time for each in self.state.status.points if each.generation == self._generation]
@@ -212,9 +240,9 @@ class ApplicationBackup(BackupJob):
             manifest=Manifest(
                 assignment=self.name,
                 commit=commit,
-                images={name: each.image for name, each in filled.spec.containers.items()},
+                images={name: each.image for name, each in spec.containers.items()},
                 directories=folders,
-                was={name: each.was for name, each in filled.spec.directories.items() if each.was},
+                was={name: each.was for name, each in spec.directories.items() if each.was},
             ),
             point=Point(generation=self._generation, time=now, id="", reason=reason, commit=commit),
             exclude={name: chosen.directories.get(name, ()) for name in folders},
@@ -243,9 +271,10 @@ class ApplicationBackup(BackupJob):
         self.state.next_pause = next_backup(self.spec.settings.schedule, now)
         save_state(self.root, self.identity, self.state)
 
-    def _checked_path(self, directory: FilledDirectory) -> str:
+    def _checked_path(self, spec: AssignmentSpec, name: str) -> str:
         """Return a directory's path if its data is present. restic would save an unmounted disk as empty."""
-        path, marker = Path(self.root.shown(directory.location)).resolve(), directory.marker
+        directory, marker = spec.directories[name], marker_of(self.bundle.declaration.mesh, spec, name)
+        path = Path(self.root.shown(directory.location)).resolve()
         expected = marker and expected_in(self.root, folder_of(marker.as_, marker.directory))
         if directory.moving or isinstance(expected, AwaitedContent):
             raise BusyError(f"the data of {directory.location} has not arrived")

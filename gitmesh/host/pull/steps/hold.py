@@ -33,6 +33,7 @@ from gitmesh.host.node.release_ledger import record_restore
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.reporting.transfer_reports import TransferObstacle, fetch_progress
 from gitmesh.host.pull.steps.admit import AdmitResult
+from gitmesh.host.pull.stopped_services import record_delivered_data, with_needed_servers
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.images import fetch_image
@@ -50,7 +51,8 @@ def hold(node: LocalNode, admitted: AdmitResult) -> AdmitResult:
             if journal.transfer.has_source(Storage.POINT) and journal.transfer.leader == node.name:
                 record_restore(node.root, journal.transfer.assignment, f"{id_} {journal.started}")
             # A moved provider's consumers have nothing to apply until their new logins arrive.
-            held.update({each.assignment for each in filled.waiting}.intersection(journal.transfer.holds))
+            waiting = {each.assignment for each in filled.waiting} - filled.stopped.keys()
+            held.update(waiting.intersection(journal.transfer.holds))
         elif not journal.is_finished:
             held.update(journal.held)
             save_state(node.root, f"{VOLATILE}/{id_}/obstacle", _find_obstacle(node, admitted, journal))
@@ -61,13 +63,14 @@ def hold(node: LocalNode, admitted: AdmitResult) -> AdmitResult:
             remove_journal(node.root, id_)
         specs = {name: _with_consumers(name, spec, journal) for name, spec in declaration.assignments.items()}
         declaration = replace(declaration, assignments=specs)
+    record_delivered_data(node, declaration, held)
     filled = replace(
         filled,
         assignments={id_: each for id_, each in filled.assignments.items() if id_ not in held},
         awaiting_data={id_: each for id_, each in filled.awaiting_data.items() if id_ not in held},
         untouched=filled.untouched | (held and held & node.state.applied().assignments.keys()),
     )
-    return replace(admitted, bundle=replace(admitted.bundle, declaration=declaration), declaration=filled)
+    return with_needed_servers(node, AdmitResult(replace(admitted.bundle, declaration=declaration), filled))
 
 
 def _is_left_without_data(declaration: Declaration, cancelled: Transfer) -> bool:
@@ -160,6 +163,8 @@ def _find_obstacle(node: LocalNode, admitted: AdmitResult, journal: TransferJour
         )
     if id_ not in journal.held:
         return TransferObstacle()
+    if id_ in admitted.declaration.stopped and not journal.transfer.has_source(Storage.CLUSTER):
+        return TransferObstacle()  # nothing starts afterwards
     if (filled := admitted.declaration.assignments.get(id_)) is not None:
         images = {each.spec.image for each in filled.containers.values()}
     elif _awaits_only_its_group(admitted, journal.transfer):
