@@ -86,7 +86,15 @@ def update_orphans(
     candidates = [each for each in candidates if _copy_key(each) not in in_use]
     candidates.sort(key=lambda each: (each.assignment, each.requirement, _copy_key(each)))
     after = with_new_orphans(after, candidates) if candidates else after
-    return _with_preview_purges(mesh, after), reclaimed
+    kept = {id_: each for id_, each in after.orphans.items() if not _was_on_lost_disk(mesh, id_, each)}
+    return _with_preview_purges(mesh, replace(after, orphans=kept)), reclaimed
+
+
+def _was_on_lost_disk(mesh: Mesh, id_: str, orphan: Orphan) -> bool:
+    node = mesh.nodes.get(orphan.node)
+    if node is None or not node.lost_orphans_below:
+        return False
+    return node.state == "revoked" or int(id_.removeprefix("o")) < node.lost_orphans_below
 
 
 def _with_preview_purges(mesh: Mesh, record: Record) -> Record:

@@ -60,6 +60,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "state": V0_4,
         "successor": V0_4,
         "interface-addresses": V0_4,
+        "lost-orphans-below": V0_5,
     },
     KeyScope.ASSIGNMENT: {
         "from": V0_2,

@@ -404,6 +404,7 @@ class Pause(Struct, frozen=True):
 
 
 REVOKED_STATES = ("revoked", "retired")
+LOST_ORPHANS = "lost-orphans-below"
 """The values of `state` in a node's file that end its access. Both load as the state `revoked`."""
 
 
@@ -443,6 +444,8 @@ class Node(Struct, frozen=True):
     """The node that takes over during `gitmesh node remove`."""
     interface_addresses: tuple[str, ...] | None = None
     """The machine's IP addresses, which isolation treats as this node. None if they were never recorded."""
+    lost_orphans_below: int = 0
+    """The number that the next orphan had when the node's disk was lost, or 0."""
 
     @property
     def is_member(self) -> bool:

@@ -11,7 +11,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
-from gitmesh.core.model.mesh import PRODUCTION, Module, ProviderKind
+from gitmesh.core.model.mesh import LOST_ORPHANS, PRODUCTION, Module, ProviderKind
 from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.model.schedule import RELEASE
@@ -61,6 +61,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if node := next((each for each in mesh.nodes.values() if each.successor), None):
         at = node.at.child("successor")
         yield from gate.check(KeyScope.NODE, "successor", f"node {node.name}", "the node has a successor", at)
+    if node := next((each for each in mesh.nodes.values() if each.lost_orphans_below), None):
+        use, at = "the node has lost its orphans", node.at.child(LOST_ORPHANS)
+        yield from gate.check(KeyScope.NODE, LOST_ORPHANS, f"node {node.name}", use, at)
     for assignment in draft.demand.assignments:
         if assignment.instance_of:
             use, at = "the service is a named instance", assignment.at.child("module")

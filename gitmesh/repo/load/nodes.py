@@ -43,6 +43,7 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
         retired=is_retired,
         successor=settings.get("successor"),
         interface_addresses=None if listed is None else tuple(map(_normalise_address, listed)),
+        lost_orphans_below=settings.get("lost-orphans-below", 0),
     )
 
 

@@ -81,6 +81,7 @@ node:
   machine.memory: 8000000000
   enrol: 'ed25519:5AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA='
   successor: sparta
+  lost-orphans-below: 7
   state.paused.reason: {given: {state: {paused: {reason: disk, until: '2040-01-01'}}}, to: memory}
   state.paused.until: {given: {state: {paused: {reason: disk, until: '2040-01-01'}}}, to: '2041-01-01'}
   wireguard.endpoint:
