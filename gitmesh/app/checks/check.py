@@ -38,10 +38,14 @@ class CheckedMesh(Struct, frozen=True):
         return found + plaintext_password_warnings(self.checkout.mesh)
 
 
-def check_checkout(checkout: Checkout) -> CheckedMesh:
-    """Resolve a checkout, and add the fixes that git history suggests to its refusals."""
+def check_checkout(checkout: Checkout, *, signs_root: bool = False) -> CheckedMesh:
+    """Resolve a checkout, and add the fixes that git history suggests to its refusals.
+
+    `signs_root` skips the comparison with the deployed keys, for a draft that still lacks its trust root.
+    """
     resolution, refusals = checkout.resolve()
-    refusals = refusals or irreversible_refusals(checkout, merged=bool(checkout.on_branch))
+    if not (refusals or signs_root):
+        refusals = irreversible_refusals(checkout, merged=bool(checkout.on_branch))
     if not refusals and may_be_oversized(resolution, checkout.files):
         from gitmesh.deploy.oversized import size_refusals  # imported late: it loads the builders
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.publish.committed_change import CommittedChange
+from gitmesh.app.recover.journal import RecoveryPlan
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
-from gitmesh.app.recover.plan import RecoveryPlan
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder, host_git, take_seat
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import CREDENTIAL
+from gitmesh.core.model.mesh import LOST_ORPHANS
 from gitmesh.trust.sops_rules import RULES
 
 
@@ -17,6 +18,9 @@ def with_roles_moved(checkout: Checkout, plan: RecoveryPlan) -> Checkout:
     """Return the mesh with the lost nodes revoked, and their seats on the recovered node."""
     revoked = (revoked_file(checkout, name) for name in plan.lost)
     after = checkout.with_files({each.path: each.blob for each in revoked})
+    for name in plan.gone if plan.lost_orphans_below else ():
+        file = NodeFile(name, after.files[f"nodes/{name}.yaml"]).put({LOST_ORPHANS: plan.lost_orphans_below})
+        after = after.with_files({file.path: file.blob})
     if plan.is_controller:
         after = take_seat(after, CONTROLLER, plan.node).after()
     if plan.hosts_git:

@@ -30,6 +30,12 @@ class LostService(Struct, frozen=True, kw_only=True):
     missing: tuple[str, ...] = ()
     stranded: bool = False
     """Whether it stays on its lost node, because the new node has the module or a spread defines it."""
+    refused: str = ""
+    """Why it is not restored. The other services are recovered without it."""
+
+    @property
+    def restored_point(self) -> Point | None:
+        return None if self.refused else self.point
 
 
 def plan_lost_services(
@@ -91,11 +97,11 @@ def restore_services(checkout: Checkout, services: Sequence[LostService]) -> Cha
     for each in services:
         if each.target not in after.mesh.assignments:
             after = after.with_files(move_assignment(after, each.id, each.target).changes)
-        if each.point or each.fresh:
+        if each.restored_point or each.fresh:
             draft, _ = open_assignment(after, each.target)
             for name in each.fresh:
                 draft.add("fresh", name)
-            if each.point:
-                put_restore_request(draft, each.point, each.request, each.parts)
+            if each.restored_point:
+                put_restore_request(draft, each.restored_point, each.request, each.parts)
             after = draft.after()
     return checkout.differing({**dict.fromkeys(checkout.files), **after.files})

@@ -10,8 +10,10 @@ from pathlib import Path
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
-from gitmesh import __version__, fsops
+from gitmesh import __version__
+from gitmesh.app.checks.stages import describe_refusal
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
 from gitmesh.app.nodes.argument_formats import check_formats
@@ -23,7 +25,6 @@ from gitmesh.app.nodes.install import (
     refuse_obstacles,
 )
 from gitmesh.app.nodes.preflight import (
-    FirstMachine,
     machine_conflicts,
     port_conflicts,
     ssh_address,
@@ -31,8 +32,10 @@ from gitmesh.app.nodes.preflight import (
 )
 from gitmesh.app.publish.base import update_main
 from gitmesh.app.recover.backups import BackupReader
+from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
 from gitmesh.app.recover.lost_data import LostService, plan_lost_services
 from gitmesh.app.recover.point_choice import FallbackConsent, choose_point
+from gitmesh.app.recover.validation import feasible_services
 from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles.old_nodes import is_gone
@@ -42,8 +45,10 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.behind_proxy import proxy_port
+from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.deploy.remote_state import newest_root
+from gitmesh.host.backup.mesh_repository import OUTAGES
 from gitmesh.host.backup.restic import BackupError, BackupStorage
 from gitmesh.repo.git.objects import read_files
 from gitmesh.trust.keys import AgeKey, read_key
@@ -52,7 +57,6 @@ from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.mesh_archive import BUNDLE
 from gitmesh.vault.sops import SopsReadError
 
-JOURNAL, SAVED_BUNDLE = ".git/gitmesh-recovery.json", f".git/{BUNDLE}"
 GUIDE = "docs/how-to/disaster-recovery.md"
 
 
@@ -76,62 +80,6 @@ class RecoverOptions(Struct, frozen=True, kw_only=True):
                 "HOST must be USER@ADDRESS\nrun this on your own computer, which has the root key"
             )
         check_formats({"HOST": self.host, "--public": self.public, "--address": self.address})
-
-
-class RecoveryPlan(Struct, kw_only=True):
-    """What a recovery does, and the stages that are `done`. It is saved in the clone until the end.
-
-    `node` is the vault's node, and `epoch` that of its lost keys. `taken` is the backup's time, or 0.
-    """
-
-    url: str
-    host: str
-    public: str
-    port: str
-    address: str | None
-    node: str
-    epoch: int
-    taken: int
-    hosts_git: bool
-    is_controller: bool
-    lost: tuple[str, ...]
-    survivors: tuple[str, ...]
-    services: tuple[LostService, ...]
-    origin_name: str = "origin"
-    unverified: tuple[str, ...] = ()
-    """The lost nodes that may still run, because they rejected the login or no route to them works."""
-    proxy_port: int | None = None
-    is_intact: bool = False
-    """Whether `host` is the vault's surviving machine, which keeps its data and its node and vault keys."""
-    old_controller_keys: tuple[str, ...] = ()
-    done: list[str] = []
-    commit: str = ""
-    """The commit that 0.4.0 took off main to propose it. Its push may have failed."""
-    proposal: str = ""
-    """The pull request that the current stage waits for."""
-
-    @property
-    def gone(self) -> tuple[str, ...]:
-        """The nodes whose machines are lost."""
-        return self.lost if self.is_intact else (self.node, *self.lost)
-
-    def save(self, folder: Path) -> None:
-        fsops.write(folder / JOURNAL, msgspec.json.encode(self))
-
-    def machine(self, checkout: Checkout) -> FirstMachine:
-        """Return the new machine's settings for the steps shared with `gitmesh start`."""
-        return FirstMachine(
-            domain="",
-            name=checkout.mesh.name,
-            node=self.node,
-            host=self.host,
-            public=self.public,
-            port=self.port,
-            address=self.address,
-            email="",
-            folder=checkout.folder,
-            keys=Path(),
-        )
 
 
 def find_unfinished(options: RecoverOptions) -> tuple[Path, RecoveryPlan] | None:
@@ -317,6 +265,9 @@ def _plan(
         raise UsageError(f"{options.host} is {node}, so that node is not lost\nomit --lost {node}")
     gone = lost if is_intact else (*lost, node)
     hosts_git = origin in options.lost or _git_node(checkout) in gone
+    if checkout.refused and not hosts_git:
+        problem = describe_refusal(checkout.refused[0])
+        raise RefusedError(f"main is invalid, so nothing was recovered\n{problem}\npush a fix from any clone")
     active = {name: each.keys for name, each in mesh.nodes.items() if each.keys and each.state != "revoked"}
     survivors = tuple(sorted(active.keys() - {node, *lost}))
     for seat in (GIT, CONTROLLER) if hosts_git else ():
@@ -335,12 +286,25 @@ def _plan(
     clone = OperatorClone(checkout.folder)
     store = read_files(clone.folder / ".git", clone.git("rev-parse", BACKUP)) if reader else {}
 
+    unreadable: dict[str, str] = {}
+
     def newest_point(id_: str) -> Point | None:
         if reader is None:
             return None
-        return choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent)
+        try:
+            return choose_point(checkout, id_, reader.points(store, checkout.record, id_), options.consent)
+        except BackupError as error:
+            if error.cause in OUTAGES:
+                raise
+            unreadable[id_] = f"its backups cannot be read: {error}"
+            return None
 
-    services = plan_lost_services(checkout, node, lost, newest_point, is_intact=is_intact)
+    services = [
+        replace(each, refused=unreadable[each.id], missing=())
+        if each.missing and each.id in unreadable
+        else each
+        for each in plan_lost_services(checkout, node, lost, newest_point, is_intact=is_intact)
+    ]
     added = []
     if hosts_git and CONTROLLER not in resolution.holders:  # a replaced node treats even new data as lost
         controller = f"gitmesh-controller@{node}"
@@ -365,10 +329,11 @@ def _plan(
         unverified=unverified,
         is_intact=is_intact,
         old_controller_keys=tuple(newest_root(checkout.files).root.roles.deployer.keys),
+        lost_orphans_below=checkout.record.next_orphan if can_read(resolution.formats, V0_5) else 0,
     )
     if is_intact:
         _check_takeover(plan, checkout)
-    return plan
+    return replace(plan, services=feasible_services(checkout, plan))
 
 
 def _origin_name(checkout: Checkout) -> str:

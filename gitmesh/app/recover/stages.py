@@ -26,8 +26,10 @@ from gitmesh.app.recover.commits import (
     revoked_file,
     with_roles_moved,
 )
+from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
 from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
-from gitmesh.app.recover.plan import JOURNAL, SAVED_BUNDLE, RecoverOptions, RecoveryPlan
+from gitmesh.app.recover.plan import RecoverOptions
+from gitmesh.app.recover.validation import require_valid_result, without_refused
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.roles import start_steps
 from gitmesh.app.roles.controller_access import generate_forge_keys
@@ -69,6 +71,8 @@ class MeshRecovery(Struct, frozen=True):
         Data is requested in a second deployment: a replaced node treats everything in its first one as lost,
         which keeps services from starting empty, but also ignores `fresh`.
         """
+        if not self.plan.done:
+            require_valid_result(self._open(), self.plan)
         for name, stage in {
             "cleared": self._clear_old_roles,
             "git": self._restore_git,
@@ -86,7 +90,8 @@ class MeshRecovery(Struct, frozen=True):
                 self.plan.save(self.folder)
         if minutes != 0:
             self._announce("Wait until the services are running.")
-            ids = [each.target for each in self.plan.services if not (each.missing or each.stranded)]
+            services = self.plan.services
+            ids = [each.target for each in services if not (each.missing or each.stranded or each.refused)]
             previews = {id_ for id_, each in self._open().mesh.assignments.items() if each.disposable}
             ids = [id_ for id_ in ids if id_ not in previews]  # a pull request's image may never start
             if not await_restore(self.folder, ids, minutes, on_waiting):
@@ -219,6 +224,9 @@ class MeshRecovery(Struct, frozen=True):
         self._announce("Request the restore of the lost applications.")
         base = update_main(OperatorClone(self.folder), partial(requests_data, plan=self.plan))
         checkout = open_mesh(self.folder, base.commit)
+        # Main may have changed since the plan was made.
+        self.plan.services = without_refused(checkout, self.plan.services)
+        self.plan.save(self.folder)
         self._publish(base, "restore the lost data", restore_services(checkout, self.plan.services))
         if self.plan.is_controller:  # its job waits for a directory that this deployment creates
             self._run(ShellStep(self.plan.host, "gitmesh deploy"))

@@ -8,6 +8,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import __version__
+from gitmesh.app.checks.check import check_checkout
+from gitmesh.app.checks.stages import check_stages
 from gitmesh.app.ci_files.generate import pinned_version_changes, pins_version
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import RefusedError, UsageError
@@ -138,10 +140,11 @@ def release_changes(main: Checkout) -> tuple[dict[str, bytes | None], tuple[Refu
     if main.mesh.gitmesh != __version__:
         with edit_errors("mesh.yaml"):
             changes["mesh.yaml"] = put(main.files["mesh.yaml"], ["gitmesh"], __version__)
-    _, refusals = main.preview(changes).resolve()
+    # The deployment that first names a release still uses the old formats, and the next one the new.
+    refusals = check_stages(main, lambda each: each.preview(changes), lambda each: each)
     if not refusals:
         return changes | pinned_version_changes(main.folder, main.commit or "HEAD"), ()
-    if main.resolve()[1]:
+    if check_checkout(main).refusals:
         raise RefusedError(f"main does not resolve with gitmesh {__version__}", "gitmesh check")
     return {}, refusals
 

@@ -27,7 +27,7 @@ from gitmesh.cli.output.prompts import confirm, is_interactive
 from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
-    from gitmesh.app.recover.plan import RecoveryPlan
+    from gitmesh.app.recover.journal import RecoveryPlan
     from gitmesh.core.model.backup import Point
 
 _KEY_FILE = click.Path(path_type=Path, dir_okay=False)
@@ -163,7 +163,7 @@ def recover(
             raise
     steps = list(_next_steps(folder, plan))
     if form == "json":
-        points = {each.target: each.point.id for each in plan.services if each.point}
+        points = {each.target: point.id for each in plan.services if (point := each.restored_point)}
         click.echo(
             json.dumps({"v": 1, "folder": str(folder), "node": plan.node, "points": points, "next": steps})
         )
@@ -187,11 +187,12 @@ def _describe(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
     for each in plan.services:
         actions = {
             f"moves to {plan.node}": each.target != each.id,
-            f"returns to {in_utc(each.point.time if each.point else 0)}": each.point,
-            "uses a fallback point": each.point and each.point.fallback,
+            f"returns to {in_utc(each.point.time if each.point else 0)}": each.restored_point,
+            "uses a fallback point": each.restored_point and each.restored_point.fallback,
             f"starts with empty {', '.join(each.fresh)}": each.fresh,
             f"has NO BACKUP of {', '.join(each.missing)}": each.missing,
             "needs another machine": each.stranded,
+            f"is NOT RESTORED ({each.refused})": each.refused,
         }
         yield f"  {each.id} {' and '.join(text for text, applies in actions.items() if applies)}"
     if plan.survivors:
@@ -215,5 +216,8 @@ def _next_steps(folder: Path, plan: RecoveryPlan) -> Iterator[str]:
         module, _, node = each.target.partition("@")
         if each.stranded:
             yield f"gitmesh node replace {node} --on root@HOST  # then push, and restore {each.id}"
+        if each.refused:
+            at = f" --at {each.point.id}" if each.point else ""
+            yield f"gitmesh restore {each.target}{at}  # after fixing this: {each.refused}"
         for name in each.missing:
             yield f"gitmesh assign {module} {node} --fresh {name}  # unless you have your own copy"

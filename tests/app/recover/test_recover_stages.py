@@ -19,16 +19,18 @@ from gitmesh.app.nodes import remote_enrol
 from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.recover import plan as planning
 from gitmesh.app.recover.backups import BackupReader
-from gitmesh.app.recover.plan import RecoverOptions, RecoveryPlan, find_unfinished
+from gitmesh.app.recover.journal import RecoveryPlan
+from gitmesh.app.recover.plan import RecoverOptions, find_unfinished
 from gitmesh.app.recover.stages import MeshRecovery
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.roles.seats import CONTROLLER, GIT, take_seat
+from gitmesh.app.services.purge import find_orphans
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.model.backup import Point
 from gitmesh.core.resolve.backups import credential_id
 from gitmesh.host.backup.job import BackupJob
-from gitmesh.host.backup.restic import BackupStorage
+from gitmesh.host.backup.restic import BackupError, BackupStorage
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.local_reveal import value_in_use
 from gitmesh.vault.mailbox import BACKUP
@@ -127,6 +129,63 @@ def recover(world: World, *lost: str) -> None:
 
 def assert_recovered(world: World) -> None:
     assert world.trusted_root().roles.vault.epoch == 2 and len(declared(world, "delphi").transfers) == 1
+
+
+def add_wiki(world: World, release: str, settings: str) -> None:
+    world.edit("mesh.yaml", ["gitmesh"], release)
+    world.write("modules/wiki/module.yaml", MODULE.replace("notes", "wiki"))
+    world.write("assignments/delphi/wiki.yaml", settings)
+    deploy(world)
+
+
+def restored(world: World) -> set[str]:
+    return {each.assignment for each in declared(world, "delphi").transfers.values()}
+
+
+@pytest.mark.rule("G18")
+def test_stopped_service_is_restored_and_orphans_of_the_lost_disk_are_forgotten(mesh: World) -> None:
+    add_wiki(mesh, __version__, "stopped: true\n")
+    git(mesh.mesh, "rm", "-q", "assignments/delphi/notes.yaml")
+    deploy(mesh)
+    assert find_orphans(open_mesh(mesh.mesh)).known
+    lose_node(mesh, "origin")
+    recover(mesh)
+    assert restored(mesh) == {"wiki@delphi"} and declared(mesh, "delphi").assignments["wiki@delphi"].stopped
+    checkout = open_mesh(mesh.mesh).fetched()
+    assert not checkout.record.orphans and not find_orphans(checkout).known
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("cause", ["old-format", "damaged-backups"])
+def test_other_services_are_restored_if_one_cannot_be(
+    mesh: World, cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def points(_reader, _store, _record, id_: str):
+        if id_ == "wiki@delphi" and cause == "damaged-backups":
+            raise BackupError("the index is damaged")
+        yield Point(generation=1, time=1, id="12345678")
+
+    monkeypatch.setattr(BackupReader, "points", points)
+    add_wiki(mesh, "0.4.0", "stopped: true\n" if cause == "old-format" else "{}\n")
+    lose_node(mesh, "origin")
+    _, plan = find_unfinished(options_for(mesh))
+    assert [each.id for each in plan.services if each.refused] == ["wiki@delphi"]
+    recover(mesh)
+    assert restored(mesh) == {"notes@delphi"}
+
+
+def test_refused_result_changes_nothing(mesh: World) -> None:
+    mesh.write("assignments/delphi/unknown.yaml", "{}\n")
+    mesh.commit_push()
+    with pytest.raises(RefusedError):
+        lose_node(mesh)
+    git(mesh.mesh, "rm", "-q", "assignments/delphi/unknown.yaml")
+    mesh.edit("assignments/delphi/gitmesh-vault.yaml", ["stopped"], True)
+    mesh.commit_push()
+    lose_node(mesh)
+    with pytest.raises(RefusedError):
+        recover(mesh)
+    assert not git(mesh.mesh, "status", "-s") and not any(mesh.root("delphi").iterdir())
 
 
 @pytest.mark.system

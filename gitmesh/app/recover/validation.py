@@ -1,0 +1,86 @@
+"""Check the result of a recovery in advance, and leave out the services that would make it fail."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from gitmesh.app.checks.stages import as_deployed, check_stages, describe_refusal
+from gitmesh.app.edits.save_edits import edit_errors
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.recover.commits import with_roles_moved
+from gitmesh.app.recover.journal import RecoveryPlan
+from gitmesh.app.recover.lost_data import LostService, clear_confirmations, restore_services
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.repo.yaml.edit import put
+
+
+def feasible_services(checkout: Checkout, plan: RecoveryPlan) -> tuple[LostService, ...]:
+    """Return the plan's services as they can be recovered once the keys in `checkout` are replaced."""
+    after = _with_new_keys(checkout, plan)
+    if after.resolve()[1]:
+        return plan.services  # no service is at fault, and `require_valid_result` refuses the recovery
+    return without_refused(as_deployed(after), plan.services)
+
+
+def require_valid_result(checkout: Checkout, plan: RecoveryPlan) -> None:
+    """Raise `RefusedError` unless both commits of the recovery would deploy."""
+    refusals = check_stages(
+        checkout,
+        lambda each: _with_new_keys(each, plan),
+        lambda each: _with_services(each, without_refused(each, plan.services)),
+        signs_root=True,
+    )
+    if refusals:
+        lines = ["the recovered mesh would be refused, so nothing was changed"]
+        lines += [*map(describe_refusal, refusals), f"commit a fix in {checkout.folder}"]
+        raise RefusedError("\n".join(lines), f"gitmesh explain {refusals[0].code}")
+
+
+def without_refused(checkout: Checkout, services: Sequence[LostService]) -> tuple[LostService, ...]:
+    """Return `services`, in which those that `checkout` cannot restore or move are marked as `refused`."""
+    if not _problem(checkout, services) or _problem(checkout, ()):
+        return tuple(services)
+    # Servers come first, because restores need them. Some services can move only together.
+    accepted = [each for each in services if not each.point]
+    if _problem(checkout, accepted):
+        accepted = []
+    for service in sorted(services, key=lambda each: bool(each.point)):
+        if service not in accepted:
+            accepted.append(_feasible_part(checkout, accepted, service))
+    by_id = {each.id: each for each in accepted}
+    return tuple(by_id[each.id] for each in services)
+
+
+def _feasible_part(checkout: Checkout, accepted: Sequence[LostService], service: LostService) -> LostService:
+    """Return the whole service if possible, or else without its restore, or else without any change."""
+    if not (problem := _problem(checkout, [*accepted, service])):
+        return service
+    refused = replace(service, refused=problem)
+    if not _problem(checkout, [*accepted, refused]):
+        return refused
+    return replace(refused, target=service.id, fresh=(), stranded=service.target != service.id)
+
+
+def _problem(checkout: Checkout, services: Sequence[LostService]) -> str:
+    """Return why the commit that recovers `services` would be refused, or ""."""
+    try:
+        refusals = check_stages(checkout, lambda each: _with_services(each, services), signs_root=True)
+    except CommandError as error:
+        return error.message
+    return describe_refusal(refusals[0]) if refusals else ""
+
+
+def _with_services(checkout: Checkout, services: Sequence[LostService]) -> Checkout:
+    return checkout.with_files(restore_services(checkout, services))
+
+
+def _with_new_keys(checkout: Checkout, plan: RecoveryPlan) -> Checkout:
+    """Return the mesh after the first commit. A new epoch stands for the keys, which do not exist yet."""
+    after = with_roles_moved(checkout, plan)
+    changes = dict(clear_confirmations(after, plan.services))
+    if not plan.is_intact and after.mesh.nodes[plan.node].keys:
+        with edit_errors(path := f"nodes/{plan.node}.yaml"):
+            changes[path] = put(after.files[path], ["keys", "epoch"], plan.epoch + 1)
+    return after.with_files(changes)
