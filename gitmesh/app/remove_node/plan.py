@@ -5,13 +5,16 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 
 from msgspec import Struct
 
+from gitmesh.app.checks.stages import check_stages, describe_refusal
 from gitmesh.app.nodes.install import parse_facts
 from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remove_node.final_mesh import with_node_retired
 from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
@@ -146,9 +149,9 @@ def _removal_commands(removal: Removal, id_: str) -> str:
 
 
 def _move_conflicts(removal: Removal, after: Checkout) -> Iterator[str]:
-    resolution, refusals = after.resolve()
-    for each in refusals:
-        yield "; ".join([f"{each.subject}: {each.message}", *(fix.text for fix in each.answers[:1])])
+    resolution, stages = after.resolve()[0], (lambda _: after, partial(with_node_retired, removal))
+    refusals = check_stages(removal.checkout, *stages, signs_root=bool(removal.roles))
+    yield from map(describe_refusal, refusals)
     targets = {id_: id_ for id_, _ in removal.databases} | {
         id_: removal.target_of(id_) for id_ in removal.services
     }
