@@ -33,7 +33,7 @@ from gitmesh.host.node.release_ledger import record_restore
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.reporting.transfer_reports import TransferObstacle, fetch_progress
 from gitmesh.host.pull.steps.admit import AdmitResult
-from gitmesh.host.pull.stopped_services import record_delivered_data, with_needed_servers
+from gitmesh.host.pull.steps.stopped_services import record_delivered_data, with_needed_servers
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
 from gitmesh.host.runtimes.images import fetch_image
