@@ -10,7 +10,7 @@ from gitmesh.core.data.confirmations import not_started_fact, unconfirmed_moves
 from gitmesh.core.data.receipts import receipt_of, receipts_among
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.model import size_limits
-from gitmesh.core.model.backup import RemovedState
+from gitmesh.core.model.backup import RemovedState, saved_fact
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import assignment_of, node_of
@@ -40,6 +40,8 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     upgrades = revertible_upgrades(record)
     asked = {*first, *map(node_of, (*moving, *left, *left.values(), *upgrades.values())), *purging.values()}
     asked |= {node for each in record.transfers.values() for node in each.spec.data_nodes}
+    finals = {ids[0]: node_of(record.orphans[ids[0]].assignment) for ids in record.final_points.values()}
+    asked.update(finals.values())
     try:
         found = (
             {each.node: each for each in fetch_verified_reports(origin, remote_state, head, asked)}
@@ -69,6 +71,7 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     ]
     confirmed = {*(set(known) - upgrades.keys()), *works, *gone, *stopped, *not_started}
     confirmed.update(_new_receipts(record, found, known))
+    confirmed.update(saved_fact(id_) for id_, node in finals.items() if _has_saved(found.get(node), id_))
     return replace(remote_state, reports=found, confirmed=_fit_size_limit(confirmed), time=time)
 
 
@@ -82,6 +85,11 @@ def _new_receipts(record: Record, reports: Mapping[str, Report], known: Collecti
         }
         if receipt := receipt_of(record.transfers[id_].spec, progress):
             yield receipt
+
+
+def _has_saved(report: Report | None, request: str) -> bool:
+    answers = report.backups.final if report and report.backups else None
+    return any(each.request == request and not each.pending for each in (answers or {}).values())
 
 
 def revertible_upgrades(record: Record) -> dict[str, str]:

@@ -6,6 +6,7 @@
 | `gitea@athens` | The assignment has stopped on the node that it left. |
 | `gitea@athens:not-started` | The node lacks the image of the assignment's upgrade. |
 | `o3` | The orphan is deleted. |
+| `o3:saved` | The removed application that left this orphan needs no further restore point. |
 | `t1-5e0c:done` | The transfer has ended (`core.data.receipts`). |
 """
 
@@ -20,7 +21,7 @@ from gitmesh.core.data.receipts import apply_receipts
 from gitmesh.core.data.record_format import orphan_at, read_datasets, read_orphan, write_datasets
 from gitmesh.core.data.removed_backups import backup_purges
 from gitmesh.core.data.transitions import advance
-from gitmesh.core.model.backup import RemovedState
+from gitmesh.core.model.backup import RemovedState, saved_fact
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import Record
 
@@ -72,4 +73,7 @@ def apply_confirmations(record: Record, facts: Collection[str]) -> Record:
             record = replace(
                 record, removed_backups={**record.removed_backups, identity: RemovedState.PURGED}
             )
-    return apply_receipts(record, facts)
+    unsaved = {
+        identity: ids for identity, ids in record.final_points.items() if saved_fact(ids[0]) not in facts
+    }
+    return apply_receipts(replace(record, final_points=unsaved), facts)

@@ -16,6 +16,8 @@ CREDENTIAL = "backup-storage"
 DAY = 86400
 BACKUP_PURGE_PREFIX = "backups."
 PASSWORD_PREFIX = "mesh-backup-"  # noqa: S105 - the start of a secret's name
+REMOVAL = "removal"
+"""The reason of a removed application's final restore point."""
 WHOLE = "."
 """The path that stands for all of a directory or bucket."""
 
@@ -101,9 +103,22 @@ class BackupSet(Struct, frozen=True, kw_only=True):
 class RemovedState(StrEnum):
     """The state of a removed application's backups."""
 
+    SAVING = "saving"
+    """Only in declarations: kept, and its former node may still add the final point (format 0.5.0)."""
     KEPT = "kept"
     PURGING = "purging"
     PURGED = "purged"
+
+
+class FinalSpec(Struct, frozen=True):
+    """The `request` for the final point of the removed `assignment`.
+
+    `databases` are those whose server is still assigned. They name no password: the node has kept its own.
+    """
+
+    assignment: str
+    request: str
+    databases: Mapping[str, DumpSpec] = field(default_factory=dict)
 
 
 class BackupSpec(Struct, frozen=True, kw_only=True):
@@ -119,6 +134,10 @@ class BackupSpec(Struct, frozen=True, kw_only=True):
     """Why data is in no backup, by requirement ID."""
     removed: Mapping[str, RemovedState] = field(default_factory=dict)
     """On the vault's node, the removed applications by identity."""
+    final: Mapping[str, FinalSpec] = field(default_factory=dict)
+    """The final points that this node must take, by identity (format 0.5.0)."""
+    kept_logins: tuple[str, ...] = ()
+    """The databases on this node whose dump login stays unchanged for a final point (format 0.5.0)."""
 
     def for_set(self, name: str) -> BackupSpec:
         """Return this declaration with the schedule that applies to the set `name`."""
@@ -206,8 +225,8 @@ class Point(Struct, frozen=True, order=True, kw_only=True):
     """A restore point. Points sort by generation first, so a former node cannot add the newest one.
 
     `id` is the snapshot with the manifest, and `files` the one with the directories. `size` is the restored
-    size in bytes. `reason` is `schedule`, `manual`, `upgrade` or `restore`. Format 0.4.0 added the fields
-    after `commit`, which are None when unused so that reports omit them.
+    size in bytes. `reason` is `schedule`, `manual`, `upgrade`, `restore` or `removal`. Format 0.4.0 added the
+    fields after `commit`, which are None when unused so that reports omit them.
     """
 
     generation: int
@@ -243,6 +262,17 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     progress: BackupProgress | None = None
     removed: str | None = None
     """The last assignment ID of a removed application, which is reported under its identity."""
+    awaits_final: bool | None = None
+    """Whether a removed application's final point may be missing from `points` (format 0.5.0)."""
+
+
+class FinalStatus(Struct, frozen=True):
+    """A node's answer to a `FinalSpec`. If it is not `pending` and has no `point`, it had nothing to save."""
+
+    assignment: str
+    request: str
+    pending: bool
+    point: Point | None = None
 
 
 class BackupReport(Struct, frozen=True):
@@ -250,6 +280,8 @@ class BackupReport(Struct, frozen=True):
 
     sets: Mapping[str, BackupStatus] = field(default_factory=dict)
     uncovered: Mapping[str, str] = field(default_factory=dict)
+    final: Mapping[str, FinalStatus] | None = None
+    """The final points of removed applications, by identity (format 0.5.0)."""
 
 
 def dump_login(database: str) -> str:
@@ -260,3 +292,8 @@ def dump_login(database: str) -> str:
 def backup_purge_id(identity: str) -> str:
     """Return the purges.yaml entry for an application's backups. Its file name cannot have an underscore."""
     return BACKUP_PURGE_PREFIX + identity.replace("_", "-")
+
+
+def saved_fact(request: str) -> str:
+    """Return the `confirmed` entry that ends the request for a final point."""
+    return f"{request}:saved"

@@ -214,6 +214,7 @@ class Record(Struct, frozen=True):
     - `restored`: by identity, the last restore request that was consumed.
     - `backups`: by identity, the node key of each backup generation (`core.resolve.backups`).
     - `removed_backups`: the state of those identities that have no assignment (`core.data.removed_backups`).
+    - `final_points`: by identity, the orphans that await a restore point (`core.resolve.final_points`).
     - `tags`: by `MODULE@DIGEST`, the tag of each image with versioned data (`core.resolve.upgrade_digests`).
     - `overview_free_text`: the setting of mesh.yaml. It changes no declaration, but must be deployed.
     """
@@ -236,6 +237,7 @@ class Record(Struct, frozen=True):
     removed_backups: Mapping[str, RemovedState] = field(default_factory=dict)
     tags: Mapping[str, str] = field(default_factory=dict)
     overview_free_text: bool = False
+    final_points: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def transfers_of(self, identity: str) -> list[RecordedTransfer]:
         """Return an application's open transfer, if any, followed by its reversal."""
