@@ -484,6 +484,8 @@ class RestoreRequest(Struct, frozen=True):
     only: tuple[str, ...] = ()
     from_: str = ""
     """The identity of the service that the point belongs to, if that is another one."""
+    trust_dump: bool = False
+    """Whether PostgreSQL's superuser loads the point's dumps."""
 
 
 PRODUCTION = "production"

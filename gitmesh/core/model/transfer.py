@@ -75,6 +75,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
     - `undoes`: the cancelled transfer that this one reverses, if that one turns out to have completed.
     - `group`: the other transfers between the same two nodes that cut over with this one (format 0.4.0).
     - `copy_of`: the other assignment whose restore point is the source (format 0.4.0).
+    - `trust_dump`: the operator lets PostgreSQL's superuser load the dumps (format 0.5.0).
     """
 
     id: str
@@ -88,6 +89,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
     undoes: str = ""
     group: tuple[str, ...] = ()
     copy_of: str = ""
+    trust_dump: bool = False
 
     @property
     def leader(self) -> str:

@@ -49,6 +49,9 @@ def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
         if not draft.key_gate.allows(KeyScope.ASSIGNMENT, key):
             use = f"the assignment requests {'a copy of another service' if request.from_ else 'a restore'}"
             yield from draft.key_gate.check(KeyScope.ASSIGNMENT, key, id_, use, at)
+        elif request.trust_dump and not draft.key_gate.allows(KeyScope.ASSIGNMENT, "restore.trust-dump"):
+            use = "the restore lets the superuser load its dumps"
+            yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "restore.trust-dump", id_, use, at)
         elif problem := _restore_problem(draft, assignment, request):
             fixes = (
                 Fix("list the available restore points", "gitmesh backup list"),

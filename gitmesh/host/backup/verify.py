@@ -96,8 +96,9 @@ def verify_point(
 
 def trust_note(database: str) -> str:
     return (
-        f"the database {database} has objects that only a superuser can load; before a restore, move or "
-        f"upgrade, run CREATE ROLE {database}{TRUST_SUFFIX} on the server (docs/how-to/backup-restore.md)"
+        f"the database {database} has objects that only a superuser can load; a restore needs "
+        f"--trust-dump; before a move or upgrade, run CREATE ROLE {database}{TRUST_SUFFIX} on the server "
+        "(docs/how-to/backup-restore.md)"
     )
 
 

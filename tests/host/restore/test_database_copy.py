@@ -31,6 +31,7 @@ from gitmesh.core.model.declaration import (
     SecretHole,
     TextWithHoles,
 )
+from gitmesh.core.model.format_versions import V0_4
 from gitmesh.core.model.mesh import SourceDatabase
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import Adapter, Backend, Consumer, Credential, ResourceGoneError
@@ -143,7 +144,7 @@ def simulated_environment(folder: Path, specs: Mapping[str, AssignmentSpec]) -> 
     """Simulate ssh, the container engines and the node delphi in `folder`; return the environment."""
     (folder / "var/lib/gitmesh").mkdir(parents=True, exist_ok=True)
     its_own = {id_: each for id_, each in specs.items() if id_.endswith("@delphi")}
-    declaration = replace(DECLARATION, name="hellas", node="delphi", assignments=its_own)
+    declaration = replace(DECLARATION, name="hellas", node="delphi", assignments=its_own, gitmesh=V0_4)
     (folder / "declaration").write_bytes(pickle.dumps(declaration))
     programs = {"ssh": _SSH, "podman": _PODMAN, "docker": _DOCKER, "gitmesh": _GITMESH}
     for name, text in {**programs, "mariadb": _MARIADB, "mariadb-dump": _MARIADB}.items():

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+import pickle
 import subprocess
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.app.demo.postgres import find_postgres
 from gitmesh.core.data.copy_commands import DatabaseServer
 from gitmesh.core.model.backup import SavedDump
+from gitmesh.core.model.format_versions import V0_3
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup import verify
 from gitmesh.host.data.drivers.cluster_dump import copy_cluster
@@ -65,11 +68,20 @@ def test_postgres_superuser_objects_need_the_operators_trust() -> None:
     with restore_bench("postgres") as it:
         it.ask("CREATE TABLE t AS SELECT 7 AS n")
         it.inside(f"psql {it.name} -c 'CREATE PUBLICATION p FOR ALL TABLES'")
-        refused, fix = it.restore(f"pg_dump {it.name}"), f"CREATE ROLE {it.name}_dumps_are_trusted"
-        assert refused.returncode == 1 and fix in refused.stderr and not it.beside()
-        as_administrator(it.two.new, fix)
-        assert_succeeded(it.two.run("gitmesh restore app backup"))
+        refused = it.restore(f"pg_dump {it.name}")
+        assert refused.returncode == 1 and "FILE --trust-dump" in refused.stderr and not it.beside()
+        assert_succeeded(it.two.run("gitmesh restore app backup --trust-dump"))
         assert it.ask("SELECT n, pubowner::regrole::text FROM t, pg_publication") == [[7, "postgres"]]
+        assert it.two.run("gitmesh restore app backup --yes").returncode == 1  # the consent has ended
+
+        as_administrator(it.two.new, f"CREATE ROLE {it.name}_dumps_are_trusted")
+        assert_succeeded(it.two.run("gitmesh restore app backup"))
+        as_administrator(it.two.new, f"DROP ROLE {it.name}_dumps_are_trusted")
+
+        file = it.two.folder / "declaration"
+        file.write_bytes(pickle.dumps(replace(pickle.loads(file.read_bytes()), gitmesh=V0_3)))
+        old_format = it.two.run("gitmesh restore app backup")
+        assert old_format.returncode == 0 and "--trust-dump" in old_format.stderr
 
 
 def test_postgres_keeps_an_extensions_configuration_and_grants() -> None:

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.data.copy_commands import DatabaseServer
+from gitmesh.core.model.transfer import Storage
 from gitmesh.host.adapters.postgres_ownership import MISOWNED_OBJECTS, alter_owner_statement
 from gitmesh.host.data.drivers.backup_file import normalised_lines
 from gitmesh.host.data.drivers.database import (
@@ -29,7 +30,7 @@ from gitmesh.host.data.drivers.database import (
     write_dump,
 )
 from gitmesh.host.data.drivers.postgres_dump import NO_EXTENSIONS, PostgresDump
-from gitmesh.host.data.drivers.postgres_load import ROLES, PostgresLoad, Psql
+from gitmesh.host.data.drivers.postgres_load import ROLES, LacksRightsError, PostgresLoad, Psql
 
 _DATABASES = "SELECT datname FROM pg_database"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
@@ -92,7 +93,8 @@ def stage_dump(restore: Restore, head: bytes, backup: IO[bytes]) -> None:
         if is_archive:
             unpack = ("pg_restore", "--create", "--file=-")
             backup = stack.enter_context(filter_in_container(server, *unpack, source=backup))
-        load = PostgresLoad(Psql(server), restore, normalised_lines(backup), into=name + STAGING_SUFFIX)
+        lines, trusted = normalised_lines(backup), restore.context.transfer.trust_dump
+        load = PostgresLoad(Psql(server), restore, lines, into=name + STAGING_SUFFIX, trusted=trusted)
         is_described = _load_staging_database(restore, load)
     unsettled = (_DEFAULT_SETTINGS_WARNING,) if allows and not is_described else ()
     new_tables = _query(server, name + STAGING_SUFFIX, _TABLES)
@@ -158,6 +160,9 @@ def _load_staging_database(restore: Restore, load: PostgresLoad) -> bool:
     try:
         load.fill(described.search_path())
     except RestoreError as error:
+        if isinstance(error, LacksRightsError) and (command := _trusting_command(restore)):
+            advice = f"the dump needs more rights than {name} has; if you trust it, pass --trust-dump"
+            raise LacksRightsError(error.cause, advice, command) from None
         why = f"\n{NO_EXTENSIONS}" if dump.lacks_extensions and "does not exist" in str(error) else ""
         fix = error.command or _search_path_fix(restore, str(error))
         raise RestoreError(f"{error}{why}", fix) from None
@@ -170,6 +175,21 @@ def _load_staging_database(restore: Restore, load: PostgresLoad) -> bool:
         _query(server, new, "SET synchronous_commit = off", *reassignments)
     load.apply_settings(described)
     return described.options is not None
+
+
+def _trusting_command(restore: Restore) -> str | None:
+    """Return the command that repeats a restore as the superuser, or None if the load is part of a move."""
+    transfer, source = restore.context.transfer, restore.context.part.source
+    if source.kind is Storage.FILE:
+        words = [restore.database.to, "FILE"]
+        words += [f"--database={restore.source}"] * (restore.source != restore.database.name)
+    elif source.kind is Storage.POINT:
+        words = [transfer.assignment, f"--at={source.location}"]
+        words += [f"--from={transfer.copy_of}"] * bool(transfer.copy_of)
+        words += (f"--only={each.name}" for each in transfer.parts)
+    else:
+        return None
+    return shlex.join(["gitmesh", "restore", *words, "--trust-dump"])
 
 
 def _search_path_fix(restore: Restore, message: str) -> str | None:

@@ -67,6 +67,14 @@ _LACKS_RIGHTS = re.compile(
 _OLD_CLIENT_WARNING = "this image's psql cannot disable its own commands in a dump; update the server's image"
 
 
+class LacksRightsError(RestoreError):
+    """The dump has objects that only a superuser can load. `cause` is the server's message."""
+
+    def __init__(self, cause: str, advice: str, command: str) -> None:
+        super().__init__(f"{cause}\n{advice}", command)
+        self.cause = cause
+
+
 class Psql(Struct, frozen=True):
     """The client in a server's container, started through `wrapper`. Methods raise `RestoreError`."""
 
@@ -107,11 +115,19 @@ class Psql(Struct, frozen=True):
 class PostgresLoad:
     """One load of the dump `lines` into the new database `into`. Everything raises `RestoreError`."""
 
-    def __init__(self, psql: Psql, selection: DumpSelection, lines: Iterable[bytes], into: str) -> None:
+    def __init__(
+        self,
+        psql: Psql,
+        selection: DumpSelection,
+        lines: Iterable[bytes],
+        into: str,
+        *,
+        trusted: bool = False,
+    ) -> None:
         self._psql, self._owner, self._into = psql, selection.database.name, into
         self._restriction = psql.restriction()
         roles = psql.query("postgres", ROLES)
-        self._is_trusted = self._owner + TRUST_SUFFIX in roles
+        self._is_trusted = trusted or self._owner + TRUST_SUFFIX in roles
         self.dump = PostgresDump(
             selection,
             roles,
@@ -155,8 +171,9 @@ class PostgresLoad:
             if not _LACKS_RIGHTS.search(str(error).partition("\n")[0]):
                 raise
             server, create = self._psql.server, f"CREATE ROLE {self._owner}{TRUST_SUFFIX}"
-            raise RestoreError(
-                f"{error}\nthe dump needs more rights than {self._owner} has; if you "
+            raise LacksRightsError(
+                str(error),
+                f"the dump needs more rights than {self._owner} has; if you "
                 f"trust it, run {create} on the server, retry, and drop that role",
                 f"podman exec {server.container} psql --username={server.login} postgres -c '{create}'",
             ) from None
