@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
-from gitmesh.core.model.backup import BackupProgress, BackupReport, BackupStatus, Point
+from gitmesh.core.model.backup import REMOVAL, BackupProgress, BackupReport, BackupStatus, Point
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import MESH_MODULE
-from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.status import STOPPED, MeshStatus, format_age
 from gitmesh.report.wording import in_utc, join_with_and
@@ -22,14 +22,27 @@ class RemovedApplication(Struct, frozen=True):
     assignment: str
     node: str
     points: tuple[Point, ...]
+    awaits_final: bool = False
+
+    @property
+    def has_last_writes(self) -> bool:
+        """Return whether the newest point was taken after the removal."""
+        return not self.awaits_final and bool(self.points) and self.points[-1].reason == REMOVAL
 
 
 def removed_applications(status: MeshStatus) -> Iterator[RemovedApplication]:
-    """Yield the removed applications whose backups are kept. Only the vault's node counts."""
+    """Yield the removed applications whose backups are kept, as the vault's node lists them.
+
+    Until that list is sure to have the final point, the application's former node reports it.
+    """
+    finals = {node.node: node.backups.final or {} for node in status.nodes}
     for node in status.nodes:
         for identity, each in sorted(node.backups.sets.items()):
             if each.removed and status.vault in node.assignments:
-                yield RemovedApplication(identity, each.removed, node.node, each.points)
+                final = finals.get(node_of(each.removed), {}).get(identity)
+                points = {*each.points, *([final.point] if final and final.point else [])}
+                is_pending = final.pending if final else bool(each.awaits_final)
+                yield RemovedApplication(identity, each.removed, node.node, tuple(sorted(points)), is_pending)
 
 
 def backups_of(status: MeshStatus) -> BackupReport:
@@ -75,6 +88,9 @@ def backup_summary(status: MeshStatus) -> Iterator[str]:
     moving = {each.subject for each in conditions if each.reason == Reason.TRANSFERRING}
     if missing := [name for name, each in sets.items() if not each.points and name not in moving]:
         yield f"no backup yet: {join_with_and(missing)}"
+    finals = (each for node in status.nodes for each in (node.backups.final or {}).values())
+    if pending := sorted(each.assignment for each in finals if each.pending):
+        yield f"no final restore point yet: the removed {join_with_and(pending)}"
     yield from _fallback_lines(report.sets, status.now)
     yield from progress_lines(report.sets)
     yield from _uncovered_lines(report)
@@ -92,13 +108,15 @@ def set_table(report: BackupReport, now: int, screen: Screen = PIPE) -> Iterator
         yield from screen.wrap(line, indent=2)
 
 
-def removed_table(removed: Iterable[RemovedApplication], now: int, screen: Screen = PIPE) -> Iterator[str]:
+def removed_table(removed: Collection[RemovedApplication], now: int, screen: Screen = PIPE) -> Iterator[str]:
     """Yield a row for each removed application, followed by the commands that apply to them."""
     rows = []
     for each in removed:
         last, size = (each.points[-1].time, format_size(each.points[-1].size)) if each.points else (0, "-")
         rows.append((each.assignment, each.identity, format_ago(last, now), size, str(len(each.points))))
     yield from screen.table(("REMOVED", "IDENTITY", "LAST BACKUP", "SIZE", "POINTS"), rows)
+    if pending := [each.assignment for each in removed if each.awaits_final]:
+        yield f"no final restore point yet: {join_with_and(pending)}"
     yield "to bring one back: gitmesh restore NAME"
     yield "to delete its backups: gitmesh purge --backups NAME"
 

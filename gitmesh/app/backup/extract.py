@@ -119,10 +119,16 @@ def _select_name(name: str, known: list[str]) -> str:
 def _read_here(request: ExtractRequest, root: Path) -> Iterator[tuple[Extraction, Contents]]:
     with access.node_errors("restore"), confine_network(root), RootDir(root) as files:
         job = _select_job(request.name, LocalNode.read(read_installation(root), files, int(time.time())))
+        files.make_directory(BACKUP_CACHE, 0o700)
+        if isinstance(job, RemovedBackup) and job.state.status.awaits_final:
+            try:
+                job.refresh()  # another node may have added the final point since the last listing
+            except BackupError as error:
+                why = without_secrets(str(error), job.bundle)
+                raise CommandError(f"cannot list the restore points of {job.name}: {why}") from None
         if not job.state.status.points:
             raise CommandError(f"{job.name} has no restore point", "gitmesh backup list")
         point = select_point(job.name, job.state.status.points, request.at)
-        files.make_directory(BACKUP_CACHE, 0o700)
         try:
             with closing(PointReader(job.repository(point.generation), point, root / BACKUP_CACHE)) as reader:
                 path = reader.normalise(request.path)

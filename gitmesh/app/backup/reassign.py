@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.backup.removed import find_removed
+from gitmesh.app.backup.replacements import assignment_path, current_node, current_service, current_target
 from gitmesh.app.edits.allowances import clear_spent_allowances
 from gitmesh.app.edits.save_edits import Changes, edit_errors
 from gitmesh.app.errors import CommandError, UsageError
@@ -17,6 +18,8 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.repo.git.log import content_before_deletion
 from gitmesh.repo.yaml.edit import add, drop, put
@@ -33,6 +36,8 @@ class RestoreSubject(Struct, frozen=True):
     points: tuple[Point, ...]
     checkout: Checkout
     changes: Changes
+    awaits_final: bool = False
+    """Whether it was removed, and `points` lacks the final one that its node still has to take."""
 
 
 def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> RestoreSubject:
@@ -43,7 +48,7 @@ def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> R
         if name in assigned:
             name = assigned[name]
         elif removed := find_removed(status, name) or find_removed(status, module_of(name)):
-            name = name if "@" in name else removed.assignment
+            name = name if "@" in name else _default_assignment(checkout, removed)
             changes = {**_assignment_file(checkout, removed, name), **clear_spent_allowances(checkout)}
             checkout = checkout.with_files(changes)
         elif matching_ids(name, (each.assignment for each in checkout.record.orphans.values())):
@@ -53,15 +58,21 @@ def find_restore_subject(checkout: Checkout, status: MeshStatus, name: str) -> R
         checkout = replace(checkout, record=checkout.resolve()[0].record)
     if (saved := backups_of(status).sets.get(assignment.id)) and not changes:
         return RestoreSubject(assignment.id, saved.points, checkout, changes)
-    kept = {each.identity: each.points for each in removed_applications(status)}
-    return RestoreSubject(assignment.id, kept.get(identity_of(assignment, None), ()), checkout, changes)
+    kept = {each.identity: each for each in removed_applications(status)}.get(identity_of(assignment, None))
+    is_early = bool(changes and kept and kept.awaits_final)
+    return RestoreSubject(assignment.id, kept.points if kept else (), checkout, changes, is_early)
+
+
+def _default_assignment(checkout: Checkout, removed: RemovedApplication) -> str:
+    node = current_node(checkout, node_of(removed.assignment))
+    return f"{module_of(removed.assignment)}@{node}" if node else removed.assignment
 
 
 def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) -> Changes:
     """Return the file that assigns the application as `id_`, with its last settings."""
     module, node = module_of(id_), checkout.mesh.nodes.get(node_of(id_))
-    blob = content_before_deletion(checkout.folder, _path_of(removed.assignment))
-    service = checkout.with_files({_path_of(id_): blob}).mesh.assignments.get(id_)
+    blob = content_before_deletion(checkout.folder, assignment_path(removed.assignment))
+    service = checkout.with_files({assignment_path(id_): blob}).mesh.assignments.get(id_)
     if service and not checkout.has_module_files(service.source_module):
         raise CommandError(
             f"the module `{service.source_module}` was deleted; bring it back from the history first",
@@ -69,7 +80,7 @@ def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) 
         )
     if node is None or node.state == "revoked":
         raise CommandError(f"`{node_of(id_)}` is not an active node", f"gitmesh restore {module}@NODE")
-    if (path := _path_of(id_)) in checkout.files:
+    if (path := assignment_path(id_)) in checkout.files:
         raise CommandError(
             f"{id_} now names another application\nunassign it first, or commit an assignment on "
             f"another node with `as: {removed.identity}` and restore that"
@@ -81,8 +92,21 @@ def _assignment_file(checkout: Checkout, removed: RemovedApplication, id_: str) 
         definition = checkout.mesh.modules.get(service.source_module) if service else None
         if definition and gets_host_job_grant(checkout, definition):  # the file may predate that grant
             blob = add(blob, "grants", HOST_JOB)
+        if service:
+            blob = _with_current_services(checkout, service, blob)
+        if service and definition and id_ != removed.assignment:
+            for name in sorted(definition.requires.keys() - service.values.keys()):
+                handed = f"{removed.assignment}.{name}"  # it is encrypted under that name
+                if is_handed(definition.requires[name]) and handed in checkout.mesh.handed:
+                    blob = put(blob, ["values", name], handed)
     return {path: blob}
 
 
-def _path_of(id_: str) -> str:
-    return f"assignments/{node_of(id_)}/{module_of(id_)}.yaml"
+def _with_current_services(checkout: Checkout, service: Assignment, blob: bytes) -> bytes:
+    """Return the file with the services and nodes that have replaced those in `pins` and `connects`."""
+    for name, pinned in service.pins.items():
+        provider = current_service(checkout, pinned) if "@" in pinned else pinned
+        if provider != pinned:
+            blob = put(blob, ["pins", name], provider) if provider else drop(blob, ["pins", name])
+    connects = tuple(current_target(checkout, each) for each in service.connects)
+    return blob if connects == service.connects else put(blob, ["connects"], list(connects))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.backup.copy_source import borrow_keys, describe_copy, require_copy_source
 from gitmesh.app.backup.reassign import find_restore_subject
+from gitmesh.app.backup.restored_images import ImageReset, image_resets
 from gitmesh.app.backup.select_point import select_point
 from gitmesh.app.edits.assignment_draft import open_assignment
 from gitmesh.app.edits.assignment_edits import place_requirement
@@ -59,10 +60,11 @@ class RestoreOptions(Struct, frozen=True, kw_only=True):
     allow_fallback: bool = False
     from_: str | None = None
     with_keys: tuple[str, ...] = ()
+    trust_dump: bool = False
 
 
 class PointRestore(Struct, frozen=True, kw_only=True):
-    """The restore of an assignment's `parts`. `images` lists the files in which images are reset."""
+    """The restore of an assignment's `parts`."""
 
     assignment: str
     point: Point
@@ -70,13 +72,14 @@ class PointRestore(Struct, frozen=True, kw_only=True):
     skipped: Sequence[str]
     places: Mapping[str, str]
     """The directories that get a new path."""
-    images: Sequence[str]
+    images: Sequence[ImageReset]
     last_consistent: Point | None
     """The alternative to a fallback point."""
     is_reassigned: bool = False
     copy_of: str | None = None
     """The other assignment that the point belongs to."""
     notes: Sequence[str] = ()
+    trust_dump: bool = False
 
 
 def request_restore(
@@ -97,6 +100,12 @@ def request_restore(
     id_, checkout = saved.assignment, saved.checkout
     source = None if options.from_ is None else require_copy_source(checkout, id_, options.from_)
     owner = find_restore_subject(main, status, source.id) if source else saved
+    if owner.awaits_final and options.at is None:
+        raise RefusedError(
+            f"the final restore point of {name} has not been taken yet, so its last writes would be lost\n"
+            "repeat this command once it is listed, or select an earlier point with --at",
+            "gitmesh status",
+        )
     if not owner.points:
         raise CommandError(
             f"the node of {owner.assignment} reports no restore point\n"
@@ -111,6 +120,8 @@ def request_restore(
         put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
         if source:
             draft.put(["restore", "from"], checkout.record.of(source.id).as_)
+        if options.trust_dump:
+            draft.put(["restore", "trust-dump"], True)
         changes = {**saved.changes, **changes, draft.path: draft.blob}
         require_separable(base, MeshChange(title, changes))
         _require_valid(main.with_files(changes))
@@ -195,7 +206,8 @@ def _plan_restore(
         parts=parts,
         skipped=skipped,
         places=places,
-        images=list(images),
+        images=image_resets(checkout.mesh, checkout.with_files(images).mesh, id_),
+        trust_dump=options.trust_dump,
         last_consistent=max((each for each in points if each <= point and not each.fallback), default=None),
     )
     if source:
@@ -252,7 +264,11 @@ def _is_under_way(checkout: Checkout, status: MeshStatus, restore: PointRestore)
     """Return whether main has this request, and the nodes have neither finished nor given up on it."""
     assignment = checkout.mesh.assignments[restore.assignment]
     id_, request = assignment.id, assignment.restore
-    if request is None or request.point != restore.point.id:
+    if (
+        request is None
+        or request.point != restore.point.id
+        or (restore.trust_dump and not request.trust_dump)
+    ):
         return False
     if set(request.only or (*restore.parts, *restore.skipped)) != set(restore.parts):
         return False

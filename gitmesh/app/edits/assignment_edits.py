@@ -11,7 +11,7 @@ from gitmesh.app.edits.allowances import allow_last_removal
 from gitmesh.app.edits.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.edits.close_previews import close_previews, previews_of
 from gitmesh.app.edits.connection_edits import is_connection_key, set_connections
-from gitmesh.app.edits.data_notes import with_data_notes
+from gitmesh.app.edits.data_notes import final_point_notes, with_data_notes
 from gitmesh.app.edits.file_headings import add_values_headings
 from gitmesh.app.edits.request_edits import rename_in_requests, request_changes
 from gitmesh.app.edits.save_edits import Changes, MeshEdit, edit_errors
@@ -82,6 +82,7 @@ def _removal_edit(checkout: Checkout, assignment: Assignment, changes: Changes) 
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
     notes = [f"{each} stops using `{name}`" for each, name in consumers]
     notes.append(f"the directories and databases of {id_} are kept until you run `gitmesh purge`")
+    notes += final_point_notes(checkout.with_files(changes), id_)
     previews = previews_of(checkout, assignment.module)
     if previews and len(checkout.assignments_of(assignment.module)) == 1:
         closing = close_previews(checkout.with_files(changes), previews)

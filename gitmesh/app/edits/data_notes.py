@@ -11,6 +11,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.removed_backups import has_backups
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.resolve.final_points import final_point_note
 
 
 def earlier_backup_notes(before: Checkout, id_: str) -> Iterator[str]:
@@ -23,6 +24,20 @@ def earlier_backup_notes(before: Checkout, id_: str) -> Iterator[str]:
             f"warning: {id_} starts empty and takes over the backups of the removed {identity}, which then "
             "expire as usual; to keep them, give the assignment another `as` before you deploy it"
         )
+
+
+def final_point_notes(after: Checkout, id_: str) -> list[str]:
+    """Return whether the assignment that `after` removes gets a final restore point."""
+    if after.mesh.backup is None:
+        return []
+    record = after.resolve()[0].record
+    new = (
+        key
+        for key, each in record.orphans.items()
+        if each.assignment == id_ and key not in after.record.orphans
+    )
+    notes = filter(None, (final_point_note(after.mesh, record, key) for key in new))
+    return [f"{id_}: {each}" for each in dict.fromkeys(notes)]
 
 
 def transfer_notes(after: Checkout) -> Iterator[str]:

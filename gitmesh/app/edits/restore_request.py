@@ -19,7 +19,7 @@ from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.image_overrides import image_owners
+from gitmesh.core.model.image_overrides import effective_pins, image_owners
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, RestoreRequest
 from gitmesh.core.resolve.backups import dumped_requirements, exclusions
 from gitmesh.repo.git.log import is_ancestor
@@ -145,7 +145,26 @@ def copy_images(checkout: Checkout, service: Assignment, earlier: Mesh, was: Ass
         raise CommandError(
             f"the restore point has other images, but several nodes run `{service.module}`\n{_KEEP_IMAGES}"
         )
-    return put_images(checkout, service, pins)
+    changes = put_images(checkout, service, pins)
+    return {**changes, **_drop_idle_overrides(checkout.with_files(changes), service.id)}
+
+
+def _drop_idle_overrides(checkout: Checkout, id_: str) -> Changes:
+    """Return the change that removes overrides of the module's own images, which would block its updates."""
+    service = checkout.mesh.assignments[id_]
+    module = checkout.mesh.modules[service.module]
+    own, running = effective_pins(module, {}), effective_pins(module, service.images)
+    needed = {name: pin for name, pin in service.images.items() if own.get(name) != pin}
+    # Without its entry, a container follows the override of another container with the same image.
+    needed |= {
+        name: running[name] for name, pin in effective_pins(module, needed).items() if pin != running[name]
+    }
+    if not (idle := [name for name in service.images if name not in needed]):
+        return {}
+    draft = AssignmentDraft.of(checkout, service.module, service.node)
+    for name in idle:
+        draft.drop(["images", name])
+    return {draft.path: draft.blob}
 
 
 def _copy_module_images(checkout: Checkout, name: str, earlier: Module) -> Changes:

@@ -83,6 +83,13 @@ def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
     return [safe(each) for each in remarks if is_unrecorded_resource(each)]
 
 
+def find_unsaved(checkout: Checkout, ids: Collection[str]) -> dict[str, str]:
+    """Return a warning for each of the orphans `ids` that may be newer than any backup."""
+    from gitmesh.app.status.removed_backups import unsaved_orphans
+
+    return unsaved_orphans(checkout, ids)
+
+
 def find_backups_to_purge(checkout: Checkout, names: Iterable[str]) -> dict[str, str]:
     """Describe the backups of the removed applications `names`, by request ID. Raises CommandError."""
     from gitmesh.app.status.mesh_status import collect_status

@@ -13,6 +13,7 @@ from gitmesh.app.services.purge import (
     fetch_unrecorded_data,
     find_backups_to_purge,
     find_orphans,
+    find_unsaved,
     purge_edit,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
@@ -71,20 +72,24 @@ def purge(
         if not orphans:
             if form != "text":
                 raise UsageError("specify the ID of the data to purge", "gitmesh status --format json")
-            _print_orphans(checkout.record, found, fetch_unrecorded_data(checkout))
+            _print_orphans(
+                checkout.record, found, fetch_unrecorded_data(checkout), find_unsaved(checkout, known)
+            )
             if checkout.record == EMPTY:
                 click.echo(f"the record is {checkout.where}")
             return
         if not done:
             check_orphan_ids(checkout, found, orphans)
             new = [each for each in dict.fromkeys(orphans) if each not in requested]
+            unsaved = find_unsaved(checkout, new)
+            lines = {each: _orphan_line(known[each], checkout.record, unsaved.get(each)) for each in new}
             if new and is_interactive() and form == "text" and not yes:
-                listed = "".join(f"\n  {each}: {_orphan_line(known[each], checkout.record)}" for each in new)
+                listed = "".join(f"\n  {each}: {line}" for each, line in lines.items())
                 click.confirm(f"Deploying this change permanently deletes:{listed}\nContinue?", abort=True)
-            elif form == "text":
-                for each in new:
-                    if purge_warning(checkout.record, known[each]):
-                        click.echo(f"warning: {each}: {_orphan_line(known[each], checkout.record)}", err=True)
+            else:
+                for each, line in lines.items():
+                    if each in unsaved or (form == "text" and purge_warning(checkout.record, known[each])):
+                        click.echo(f"warning: {each}: {line}", err=True)
         save_and_print(purge_edit(checkout, orphans, done=done), form)
 
 
@@ -107,9 +112,11 @@ def _missing_id_error(requested: list[str]) -> UsageError:
     )
 
 
-def _print_orphans(record: Record, found: OrphanedData, unrecorded: list[str]) -> None:
+def _print_orphans(
+    record: Record, found: OrphanedData, unrecorded: list[str], unsaved: dict[str, str]
+) -> None:
     for id_, each in sorted(found.known.items(), key=lambda item: orphan_order(item[0])):
-        click.echo(f"{id_}  {_orphan_line(each, record)}")
+        click.echo(f"{id_}  {_orphan_line(each, record, unsaved.get(id_))}")
     for line in unrecorded:
         click.echo(line)
     if not (found.known or unrecorded):
@@ -124,10 +131,12 @@ def _print_orphans(record: Record, found: OrphanedData, unrecorded: list[str]) -
         click.echo("the mesh has validation errors, so this list may be incomplete: gitmesh check")
 
 
-def _orphan_line(orphan: Orphan, record: Record | None = None) -> str:
+def _orphan_line(orphan: Orphan, record: Record | None = None, unsaved: str | None = None) -> str:
     """Describe an orphan. With `record`, add a purge warning or whether it is the latest copy."""
     latest = None if record is None else is_latest(record, orphan)
     age = {None: "", True: " (the latest copy)", False: " (an older copy)"}[latest]
     if record is not None and (warning := purge_warning(record, orphan)):
         age = f" ({warning})"
+    if unsaved:
+        age += f" ({unsaved})"
     return f"{describe_orphan(orphan)}, was {orphan.assignment}'s {orphan.requirement}{age}"

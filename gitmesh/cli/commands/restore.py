@@ -92,6 +92,11 @@ _PROGRESS_SECONDS = 15
 @click.option("--send", type=click.Choice(["list", "content"]), hidden=True)  # the node's end of --extract
 @click.option("--skip", type=click.IntRange(0), default=0, hidden=True)
 @click.option("--allow-fallback", is_flag=True, help="Accept a point that may be inconsistent.")
+@click.option(
+    "--trust-dump",
+    is_flag=True,
+    help="Load a PostgreSQL dump as the superuser, which lets it change anything on its server.",
+)
 @click.option("--keep-images", is_flag=True, help="Do not return to the images that wrote the restore point.")
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @implied_sync_option
@@ -116,6 +121,7 @@ def restore(
     send: str | None,
     skip: int,
     allow_fallback: bool,
+    trust_dump: bool,
     keep_images: bool,
     yes: bool,
     wait: int | None,
@@ -155,8 +161,10 @@ def restore(
         if extract is not None:
             if file:
                 raise UsageError(f"unexpected argument `{file}`\n--extract takes one PATH, and --to FOLDER")
-            if source or only or places or keep_images:
-                raise UsageError("--extract cannot be used with --database, --only, --place or --keep-images")
+            if source or only or places or keep_images or trust_dump:
+                raise UsageError(
+                    "--extract cannot be used with --database, --only, --place, --keep-images or --trust-dump"
+                )
             from gitmesh.app.backup.extract import ExtractRequest, open_extraction, send_extraction
 
             request = ExtractRequest(
@@ -181,6 +189,7 @@ def restore(
                 allow_fallback=allow_fallback,
                 from_=from_,
                 with_keys=with_keys,
+                trust_dump=trust_dump,
             )
             _restore_point(name, choices, repo, credentials, yes=yes, wait=wait, form=form)
             return
@@ -192,11 +201,14 @@ def restore(
         target, service = locate_database(name, on, root, repo, credentials)
         if target.route.host != access.HERE:
             options = [f"--format={form}", *([f"--database={source}"] if source else [])]
+            options += ["--trust-dump"] * trust_dump
             if code := run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup):
                 sys.exit(code)
         else:
             with access.node_errors("restore"):
-                database, restored = restore_database(root, target.name, source, backup, _progress())
+                database, restored = restore_database(
+                    root, target.name, source, backup, _progress(), trust_dump=trust_dump
+                )
             id_ = assignment_of(database.to)
             is_local = node_of(id_) == database.server.node
             if is_local:  # before any output, which fails if the connection was lost
@@ -250,6 +262,7 @@ def _restore_point(
     from gitmesh.app.backup.restore_point import request_restore
     from gitmesh.app.waiting.await_restore import await_restore
     from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.core.model.codec import encode
     from gitmesh.report.safe import safe
 
     def show(text: str) -> None:
@@ -275,6 +288,10 @@ def _restore_point(
         result, following = "awaits-approval", "gitmesh approve"
     document = {"v": 1, "assignment": id_, "point": chosen.point.id, "result": result, "next": [following]}
     document["skipped"] = chosen.skipped
+    if chosen.images:
+        document["images"] = encode(chosen.images, strict=True)
+    for command in dict.fromkeys(each.upgrade for each in chosen.images if each.upgrade):
+        show(f"to upgrade again after the restore: {command}")
     if chosen.copy_of:
         document["from"] = chosen.copy_of
     click.echo(json.dumps(document) if form == "json" else f"next: {following}")
@@ -303,8 +320,9 @@ def _describe(chosen: PointRestore) -> Iterator[str]:
     yield from (f"  {each}" for each in chosen.notes)
     for name, path in chosen.places.items():
         yield f"  restores {name} to {path}, and uses it there from then on"
-    for path in chosen.images:
-        yield f"  resets the images in {path}"
+    yield from (f"  {each.describe()}" for each in chosen.images)
+    if chosen.trust_dump:
+        yield "warning: PostgreSQL's superuser loads the dump, which can change anything on its server"
     if chosen.skipped:
         yield f"  keeps: {', '.join(chosen.skipped)} and the running images"
         yield "warning: the restored and the kept parts may no longer match, such as rows and their files"

@@ -7,14 +7,16 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.data.copy_commands import server_of
-from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec, RemovedState
+from gitmesh.core.model.backup import BackupSet, BackupSpec, DumpSpec, FinalSpec, RemovedState
 from gitmesh.core.model.declaration import AssignmentSpec, SecretHole, assignment_holes
 from gitmesh.core.model.format_versions import V0_4, V0_5, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh_registry import registry_requirement
+from gitmesh.core.model.record import Resource
 from gitmesh.core.model.schedule import in_zone
 from gitmesh.core.model.transfer import Participant
 from gitmesh.core.resolve import backups
+from gitmesh.core.resolve.final_points import final_data
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
 
@@ -41,6 +43,11 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
     vault = node_of(resolution.holders.get("mesh-vault", ""))
     states = resolution.record.removed_backups.items()
     removed = {identity: state for identity, state in states if state is not RemovedState.PURGED}
+    removed |= dict.fromkeys(resolution.record.final_points, RemovedState.SAVING)
+    final = {
+        identity: _build_final(resolution, specs, identity) for identity in resolution.record.final_points
+    }
+    final_dumps = [dump for each in final.values() for dump in each.databases.values()]
     return {
         node: BackupSpec(
             settings=settings,
@@ -49,6 +56,8 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
             served=tuple(sorted(served[node], key=lambda each: each.password.partition("."))),
             uncovered=uncovered[node],
             removed=removed if node == vault else {},
+            final={identity: each for identity, each in final.items() if node_of(each.assignment) == node},
+            kept_logins=tuple(sorted(each.name for each in final_dumps if node_of(each.provider) == node)),
         )
         for node in mesh.nodes
     }
@@ -95,25 +104,43 @@ def _build_dumps(
     mesh, record = resolution.mesh, resolution.record
     for name in backups.dumped_requirements(mesh, record, id_):
         provider, resource = record.of(id_).providers[name], record.of(id_).resources[name]
-        server = server_of(mesh.name, specs, provider, resource.contract)
-        provision = specs[provider].provides[resource.contract]
-        if (
-            (server or provision.adapter == "s3")
-            and provision.address
-            and provision.port
-            and backups.exclusions(mesh, id_, name) is not None
-        ):
-            dump = DumpSpec(
-                engine=str(provision.adapter),
-                provider=provider,
-                image=specs[provider].containers[server.container.rpartition(".")[2]].image if server else "",
-                address=provision.address,
-                port=provision.port,
-                name=resource.as_,
-                password=backups.dump_password_id(record, id_, name),
-                reader=_dump_reader(resolution, id_) if specs[provider].stopped else None,
-            )
-            yield name, dump
+        password = backups.dump_password_id(record, id_, name)
+        dump = _build_dump(resolution, specs, provider, resource, password)
+        if dump and backups.exclusions(mesh, id_, name) is not None:
+            reader = _dump_reader(resolution, id_) if specs[provider].stopped else None
+            yield name, replace(dump, reader=reader)
+
+
+def _build_dump(
+    resolution: Resolution,
+    specs: Mapping[str, AssignmentSpec],
+    provider: str,
+    resource: Resource,
+    password: str,
+) -> DumpSpec | None:
+    server = server_of(resolution.mesh.name, specs, provider, resource.contract)
+    provision = specs[provider].provides[resource.contract]
+    if not ((server or provision.adapter == "s3") and provision.address and provision.port):
+        return None
+    return DumpSpec(
+        engine=str(provision.adapter),
+        provider=provider,
+        image=specs[provider].containers[server.container.rpartition(".")[2]].image if server else "",
+        address=provision.address,
+        port=provision.port,
+        name=resource.as_,
+        password=password,
+    )
+
+
+def _build_final(resolution: Resolution, specs: Mapping[str, AssignmentSpec], identity: str) -> FinalSpec:
+    data, dumps = final_data(resolution.record, identity), {}
+    for each in data:
+        is_served = each.where in specs and each.contract in specs[each.where].provides
+        resource = Resource(each.contract, each.as_)
+        if is_served and (dump := _build_dump(resolution, specs, each.where, resource, "")):
+            dumps[each.requirement] = dump
+    return FinalSpec(data[0].assignment, resolution.record.final_points[identity][0], dumps)
 
 
 def _dump_reader(resolution: Resolution, id_: str) -> Participant | None:

@@ -61,6 +61,7 @@ from gitmesh.core.plan.summaries import ServiceSummary, summarise_service
 from gitmesh.core.plan.transfer_plan import address_steps, copy_steps, transfer_steps
 from gitmesh.core.plan.unstaged import with_unstaged
 from gitmesh.core.resolve.bindings import generation_of
+from gitmesh.core.resolve.final_points import final_point_note
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
@@ -549,7 +550,8 @@ def _data_steps(
     for id_ in sorted(after.orphans.keys() - before.orphans.keys()):
         orphan = after.orphans[id_]
         why = (f"orphan {id_}", f"was {orphan.assignment}.{orphan.requirement}")
-        yield Step(Verb.KEEP_DATA, describe_orphan(orphan), why)
+        final = filter(None, [final_point_note(new.mesh, after, id_)])
+        yield Step(Verb.KEEP_DATA, describe_orphan(orphan), (*why, *final))
     for id_, taken in sorted(new.taken_up.items()):
         if taken.requirement in after.of(taken.assignment).transferring:
             yield Step(

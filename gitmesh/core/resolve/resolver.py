@@ -64,6 +64,7 @@ from gitmesh.core.resolve.checks import run_checks
 from gitmesh.core.resolve.data_copies import with_borrowed_keys
 from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
+from gitmesh.core.resolve.final_points import with_final_points
 from gitmesh.core.resolve.fixed_secrets import generation_settings
 from gitmesh.core.resolve.former_edges import with_former_edges
 from gitmesh.core.resolve.kept_images import bind_kept_images, with_kept_images
@@ -161,6 +162,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None, *, validate
     versioned = with_former_ports(on_todays_nodes, versioned, names if moved else {})
     versioned = with_former_edges(mesh, on_todays_nodes, versioned)
     versioned = replace(versioned, backups=next_generations(mesh, record, versioned))
+    versioned = with_final_points(mesh, renamed_record, versioned)
     versioned = with_kept_images(mesh, renamed_record, versioned)
     bindings |= bind_kept_images(mesh, versioned, local)
 

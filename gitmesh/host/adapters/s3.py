@@ -7,7 +7,7 @@ An account outlives its keys, and marks the bucket as the mesh's until the purge
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, suppress
 from typing import Any
 
@@ -130,9 +130,11 @@ class SeaweedFS(ServerAdapter):
     def has_account(self, backend: Backend, identity: str) -> bool:
         return self._request(backend, "GET", f"{_CONSUMER}{identity}.json") is not None
 
-    def reconcile_dump_keys(self, backend: Backend, secrets: Mapping[str, Secret]) -> set[str]:
-        """Keep read-only keys for exactly the identities in `secrets`. Return all buckets, as identities."""
-        for name in self._list_accounts(backend, dump_login("")) - secrets.keys():
+    def reconcile_dump_keys(
+        self, backend: Backend, secrets: Mapping[str, Secret], kept: Collection[str] = ()
+    ) -> set[str]:
+        """Set read-only keys for `secrets`, delete all but `kept`, and return all buckets as identities."""
+        for name in self._list_accounts(backend, dump_login("")) - {*secrets, *kept}:
             self._request(backend, "DELETE", f"{dump_login(name)}.json")
         for name, secret in secrets.items():
             self._set_key(backend, dump_login(name), _bucket_actions(_READ, name), dump_login(name), secret)

@@ -5,7 +5,7 @@ An application's own login cannot read tables with forced row security, or routi
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from gitmesh.core.model.backup import dump_login
@@ -27,26 +27,28 @@ _MARIADB_RIGHTS = "SELECT, SHOW VIEW, TRIGGER, EVENT, LOCK TABLES, EXECUTE"
 _SYSTEM_DATABASES = {"postgres", "information_schema", "mysql", "performance_schema", "sys"}
 
 
-def reconcile_dump_logins(engine: str, backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
+def reconcile_dump_logins(
+    engine: str, backend: Backend, passwords: Mapping[str, Secret], kept: Collection[str] = ()
+) -> set[str]:
     """Give each database in `passwords` a dump login, drop all others, and return the server's databases.
 
-    Raises the errors of `host.adapters.base`.
+    The logins of the `kept` databases stay as they are. Raises the errors of `host.adapters.base`.
     """
     if engine == "s3":
         from gitmesh.host.adapters.s3 import SeaweedFS  # load the client only if needed
 
-        return SeaweedFS().reconcile_dump_keys(backend, passwords)
+        return SeaweedFS().reconcile_dump_keys(backend, passwords, kept)
     reconcile = _reconcile_postgres if engine == "postgres" else _reconcile_mariadb
-    return reconcile(backend, passwords) - _SYSTEM_DATABASES
+    return reconcile(backend, passwords, kept) - _SYSTEM_DATABASES
 
 
-def _reconcile_postgres(backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
+def _reconcile_postgres(backend: Backend, passwords: Mapping[str, Secret], kept: Collection[str]) -> set[str]:
     with Postgres().admin_session(backend, "postgres") as session:
         databases = {
             str(row[0]) for row in session.run("SELECT datname FROM pg_database WHERE NOT datistemplate")
         }
         is_member = {str(name): each for name, each in session.run(_POSTGRES_LOGINS, prefix=dump_login(""))}
-        for login in is_member.keys() - set(map(dump_login, passwords)):
+        for login in is_member.keys() - set(map(dump_login, (*passwords, *kept))):
             session.run(f"ALTER ROLE {quote_identifier(login)} NOLOGIN")
             with suppress(RejectedError):  # the role owns an object
                 session.run(f"DROP ROLE {quote_identifier(login)}")
@@ -63,10 +65,10 @@ def _reconcile_postgres(backend: Backend, passwords: Mapping[str, Secret]) -> se
     return databases
 
 
-def _reconcile_mariadb(backend: Backend, passwords: Mapping[str, Secret]) -> set[str]:
+def _reconcile_mariadb(backend: Backend, passwords: Mapping[str, Secret], kept: Collection[str]) -> set[str]:
     with MariaDB().admin_session(backend) as session:
         hashes = {str(user): stored for user, stored in session.run(_MARIADB_LOGINS, dump_login("%"))}
-        for login in hashes.keys() - set(map(dump_login, passwords)):
+        for login in hashes.keys() - set(map(dump_login, (*passwords, *kept))):
             session.run("DROP USER %s", login)
         may_execute = {row[0] for row in session.run(_MAY_EXECUTE)}
         for name, password in passwords.items():

@@ -54,6 +54,8 @@ class PointRequest(Struct, frozen=True, kw_only=True):
     may_pause: bool = True
     on_overrun: Callable[[], None] = lambda: None
     """Called as soon as a pause has exceeded `max_pause`."""
+    on_uploaded: Callable[[], None] = lambda: None
+    """Called once all data is read. An error from it leaves no restore point."""
 
 
 def take_point(root: RootDir, repository: Repository, request: PointRequest) -> Point:
@@ -77,6 +79,7 @@ def take_point(root: RootDir, repository: Repository, request: PointRequest) -> 
         request = replace(request, may_pause=not fallback, previous=current.files.scanned)
         root.remove_tree(request.scratch)
         root.make_directory(request.scratch, 0o700)
+    request.on_uploaded()
     point = replace(request.point, time=request.point.time + 60 * minutes_late)
     return _save_manifest(root, repository, replace(request, manifest=manifest, point=point))
 

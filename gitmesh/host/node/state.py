@@ -33,6 +33,7 @@ _HISTORIES = f"{HOME}/health.json"
 SERVED = f"{HOME}/served.json"
 _PURGED = f"{HOME}/purged.json"
 _UPGRADES = f"{HOME}/upgrades.json"
+_FINAL_SOURCES = f"{HOME}/final-sources.json"
 KEYS = f"{HOME}/keys.json"
 
 APPLIED, FAILED, APPLYING = "applied", "failed", "applying"
@@ -133,6 +134,18 @@ class _StartedUpgrades(Struct, frozen=True):
     images: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
 
+class FinalSource(Struct, frozen=True):
+    """The last bundle that `declared` a removed `assignment`, and the one that it was `applied` from."""
+
+    assignment: str
+    declared: str
+    applied: str
+
+
+class _FinalSources(Struct, frozen=True):
+    sources: Mapping[str, FinalSource | None] = field(default_factory=dict)
+
+
 class KnownKey(Struct, frozen=True):
     """The key that a service last used here: its `secret` id and the Unix time it was generated."""
 
@@ -219,11 +232,22 @@ class StateStore:
         if keys != self.keys():
             self._save(KEYS, _KnownKeys(keys))
 
+    def final_sources(self) -> Mapping[str, FinalSource | None]:
+        """Load the source of each requested final point by identity; None if there is nothing to save."""
+        fix = "run {remove} and `gitmesh pull`; removed applications then get no final restore point"
+        return (self._load_if_exists(_FINAL_SOURCES, _FinalSources, fix) or _FinalSources()).sources
+
+    def save_final_sources(self, sources: Mapping[str, FinalSource | None]) -> None:
+        if sources != self.final_sources():
+            self._save(_FINAL_SOURCES, _FinalSources(sources))
+
     def bundles_in_use(self) -> frozenset[str]:
-        """Return the names of the bundles that are running or are rollback targets."""
+        """Return the names of the bundles that are running, are rollback targets or await a final point."""
         applied = self.applied().assignments.values()
         runs = {each.bundle for each in applied}
         runs |= {drain.bundle for each in applied for drain in each.draining.values()}
+        for source in filter(None, self.final_sources().values()):
+            runs |= {source.declared, source.applied}
         return frozenset((runs | {each.worked for each in self.run_histories().values()}) - {""})
 
     def answers(self) -> AcceptedAnswers:

@@ -29,7 +29,7 @@ def test_last_application_of_a_node_is_restored_after_its_removal(notes: World) 
     notes.deploy()
     for node in ("delphi", "athens", "athens"):
         notes.pull(node, notes.pass_time(61))
-    assert note(notes).read_text() == "first"
+    assert note(notes).read_text() == "second" and list(note(notes).parent.parent.glob("*.replaced-*"))
 
 
 def test_mistakes_lead_to_the_right_option(

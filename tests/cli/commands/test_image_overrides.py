@@ -1,10 +1,12 @@
 """An image version per assignment, and its promotion, with a real registry and controller."""
 
+import shlex
 import time
 from unittest.mock import Mock
 
 import pytest
 
+from gitmesh.app.backup.restored_images import image_resets
 from gitmesh.app.edits import catalogues
 from gitmesh.app.edits.restore_request import copy_images
 from gitmesh.app.images import promotion
@@ -154,6 +156,28 @@ def test_rollback_and_restore_change_one_assignment(world, name, file):
     deploy(world, f"image set {id_} 1.2")
     roll_back(world, name)
     assert (tags(world, name), changed_since(world, "HEAD")) == (["1.0"] * 3, [file])
+
+
+def test_restore_names_its_images_and_leaves_no_idle_override(world):
+    def restore(earlier):
+        before = open_mesh(world.mesh)
+        changes = copy_images(before, before.mesh.assignments[id_], earlier, earlier.assignments[id_])
+        world.write(SHOP, changes[SHOP].decode())
+        after = open_mesh(world.mesh).mesh
+        (reset,) = image_resets(before.mesh, after, id_)
+        return reset, after.assignments[id_].images
+
+    old, id_ = open_mesh(world.mesh).mesh, "shop@athens"
+    image(world, "set shop 1.1")
+    new = open_mesh(world.mesh).mesh
+    reset, overrides = restore(old)
+    assert (tag_of(reset.current), tag_of(reset.restored)) == ("1.1", "1.0") and overrides
+    image(world, " ".join(shlex.split(reset.upgrade)[2:-1]))
+    assert tags(world, "shop") == ["1.1"] * 3
+
+    restore(old)
+    reset, overrides = restore(new)
+    assert reset.upgrade is None and not overrides
 
 
 @pytest.mark.system

@@ -9,7 +9,13 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.refusal import Code
+from gitmesh.fsops import RootDir
 from gitmesh.host.backup.state import VERIFY_SECONDS
+from gitmesh.host.backup.take import take_point
+from gitmesh.host.pull.backups import final_backup
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.steps.fetch import fetch
+from gitmesh.host.pull.steps.verify import verify
 from gitmesh.vault.local_reveal import UnknownSecretError, value_in_use
 from tests.cli.commands.test_backup import APP, DATA, URL, backup, declared, deploy, gitmesh, notes  # noqa: F401 - a fixture
 from tests.cli.commands.test_restore_point import note
@@ -69,13 +75,13 @@ def test_removed_application_is_listed_extracted_and_restored(
     if is_purged:
         purge_data(removed)
     listed = backup(removed, "list", "notes")["removed"][IDENTITY]
-    (point,) = listed["points"]
+    _, point = listed["points"]
     assert listed["assignment"] == APP and point["id"] in gitmesh(removed, "backup", "list", "notes").stdout
     assert APP in gitmesh(removed, "backup", "list").stdout
     assert not any("mesh-backup" in each for each in declared(removed, "athens").secrets)
     extract = ("--extract=data/note", f"--to={tmp_path / 'out'}", f"--root={removed.root('delphi')}")
     gitmesh(removed, "restore", "notes", *extract)
-    assert [each.read_text() for each in tmp_path.glob("out/**/note")] == ["first"]
+    assert [each.read_text() for each in tmp_path.glob("out/**/note")] == ["second"]
     for name in (f"notes@{node}", IDENTITY):  # as after Ctrl-C
         result = gitmesh(removed, "restore", name, "-y", "--wait=0")
         assert result.exit_code == 0, result.output
@@ -84,9 +90,8 @@ def test_removed_application_is_listed_extracted_and_restored(
     for each in ("delphi", "athens", node):
         removed.pull(each, removed.pass_time(61))
     assert [each.message for each in removed.pull(node).conditions] == []
-    assert (removed.root(node) / DATA / "note").read_text() == "first"
-    copies = [each.read_text() for each in removed.root("athens").glob(f"{DATA}*/note")]
-    assert ("second" in copies) != is_purged
+    assert (removed.root(node) / DATA / "note").read_text() == "second"
+    assert len(list(removed.folder.glob(f"nodes/*/{DATA}*/note"))) == (1 if is_purged else 2)
     assert not backup(removed, "list")["removed"]
 
 
@@ -100,14 +105,14 @@ def test_removed_instance_is_restored_beside_its_module(notes: World) -> None:  
     entry = notes.root("athens") / DATA.replace("notes", "diary") / "note"
     entry.write_text("saved")
     notes.pull("athens", notes.pass_time(86400))
-    entry.write_text("unsaved")
+    entry.write_text("last")
     change(notes, "unassign", "diary")
     result = gitmesh(notes, "restore", "diary", "-y", "--wait=0")
     assert result.exit_code == 0, result.output
     notes.deploy()
     for node in ("delphi", "athens", "athens", "athens"):
         notes.pull(node, notes.pass_time(61))
-    assert (entry.read_text(), note(notes).read_text()) == ("saved", "first")
+    assert (entry.read_text(), note(notes).read_text()) == ("last", "first")
 
 
 @pytest.mark.real
@@ -163,9 +168,28 @@ def test_purged_application_is_assigned_again(removed: World, has_backups: bool)
     removed.pull("delphi")
     assert not removed.pull("athens").conditions and not note(removed).exists()
     assert (secret(removed, f"{APP}.key") == key) == has_backups
-    (point,) = backup(removed, "list")["sets"][APP]["points"]
+    point = backup(removed, "list")["sets"][APP]["points"][-1]
     listing = gitmesh(removed, "restore", "notes", "--extract=data", f"--root={removed.root('athens')}")
     assert point["id"] in listing.stdout and ("data/note" in listing.stdout) == has_backups
+
+
+@pytest.mark.real
+def test_purge_before_the_final_point_warns_and_leaves_no_partial_point(notes: World, monkeypatch) -> None:  # noqa: F811 - a fixture
+    def purge_meanwhile(root, repository, request):
+        (orphan,) = open_mesh(notes.mesh).record.orphans
+        warnings.append(gitmesh(notes, "purge", orphan).stderr.count(f"warning: {orphan}"))
+        deploy(notes)
+        with RootDir(notes.root("athens")) as files:  # as a pull does while the worker runs
+            node = LocalNode.read(notes.installed("athens"), files, notes.now)
+            verify(node, fetch(node, timed=False))
+        return take_point(root, repository, request)
+
+    warnings = []
+    notes.pull("athens")
+    monkeypatch.setattr(final_backup, "take_point", purge_meanwhile)
+    change(notes, "remove", "notes")
+    notes.pull("delphi")
+    assert warnings == [1] and len(backup(notes, "list")["removed"][IDENTITY]["points"]) == 1
 
 
 def test_only_backups_of_a_deployed_removal_can_be_purged(world: World) -> None:

@@ -95,7 +95,7 @@ def test_a_file_is_extracted_after_its_application_is_purged(saved: World, tmp_p
     change(saved, "unassign", "notes")
     purge_data(saved)
     assert extract(saved, "data/note", f"--to={tmp_path}/out")["assignment"] == APP
-    assert (tmp_path / "out/note").read_text() == "first"
+    assert (tmp_path / "out/note").read_text() == "second"
     on_vault = gitmesh(saved, "restore", "notes", "--extract=/", f"--root={saved.root('delphi')}")
     assert on_vault.exit_code == 0 and on_vault.stdout.splitlines()[1].split() == ["folder", "data"]
 

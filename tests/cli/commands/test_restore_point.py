@@ -101,7 +101,10 @@ def test_point_from_before_an_upgrade_is_restored_once_it_is_readable(saved: Wor
     assert not pull(saved) and "notes:2.0" in unit.read_text()
     assert f"gitmesh backup list {APP}" in gitmesh(saved, "restore", "notes", "--at=yesterday").output
     assert gitmesh(saved, "restore", "notes").exit_code == 2 and not git(saved.mesh, "status", "-s")
-    assert restore(saved, f"--at={first}")["point"] == first
+    requested = restore(saved, f"--at={first}")
+    (image,) = requested["images"]
+    assert requested["point"] == first and ":1.0@" in image["restored"] and ":2.0@" in image["current"]
+    assert image["upgrade"] == f"gitmesh image set notes {image['current'].partition(':')[2]} --sync"
     head = git(saved.mesh, "rev-parse", "HEAD")
     saved.deploy()
     packs = {each: each.read_bytes() for each in tmp_path.glob("storage/notes*/data/*/*")}

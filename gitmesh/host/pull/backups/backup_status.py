@@ -17,7 +17,7 @@ from gitmesh.host.backup.locks import VERIFICATION, held_locks, is_legacy_worker
 from gitmesh.host.backup.logins import reconcile_dump_logins
 from gitmesh.host.backup.points import retained_points
 from gitmesh.host.backup.restic import BackupCause
-from gitmesh.host.backup.state import BackupTask, is_backup_overdue
+from gitmesh.host.backup.state import BackupTask, is_backup_overdue, upgrade_request
 from gitmesh.host.data.joint_cutover import is_starting
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.clock import format_utc
@@ -26,6 +26,7 @@ from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.providers.backends import backend_of
 from gitmesh.host.pull.backups.application_backup import ApplicationBackup
 from gitmesh.host.pull.backups.backup_worker import BackupWorker, backup_jobs, start_worker, startable_tasks
+from gitmesh.host.pull.backups.final_backup import FinalBackup
 from gitmesh.host.pull.backups.removed_backup import RemovedBackup, forget_earlier_removals
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import BackupFindings
@@ -34,6 +35,8 @@ _LONG_TASK_SECONDS = 120
 """How long due tasks queue behind a running task before they get another worker."""
 _PATIENCE = 5
 """The number of attempts, about ten minutes, after which a wait counts as a failure."""
+_UPGRADE_ATTEMPTS = 3
+"""How often the dump before an upgrade may fail, since the same deployment can restart its server."""
 _RECENT_POINTS = 30
 """How many recent points a report lists besides the retained ones."""
 _REPLACED_DATABASE = re.compile(r"_(until_\d+|being_brought_over)$")
@@ -80,9 +83,13 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         else:
             BackupWorker(node).run_due()
             jobs = backup_jobs(node, bundle)
-    sets = {}
+    sets, final = {}, {}
     for job in jobs:
         status, is_running = job.state.status, job.identity in held
+        if isinstance(job, FinalBackup):
+            final[job.application] = job.status
+            found.conditions += _job_conditions(node, job, 0, is_running=is_running)
+            continue
         if is_running and can_read(bundle.verified.deploy.formats or FIRST_RELEASE, V0_4):
             status = replace(status, progress=job.state.progress)
         listed = retained_points(status.points, spec.settings.keep).union(status.points[-_RECENT_POINTS:])
@@ -93,7 +100,7 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         found.conditions += _job_conditions(node, job, due, is_running=is_running)
         if isinstance(job, RemovedBackup) and job.is_purged:
             found.purged.append(backup_purge_id(job.name))
-    found.report = BackupReport(sets, {**spec.uncovered, **unmanaged})
+    found.report = BackupReport(sets, {**spec.uncovered, **unmanaged}, final or None)
     return found
 
 
@@ -106,10 +113,18 @@ def _job_conditions(node: LocalNode, job: BackupJob, due: int, *, is_running: bo
             continue
         if progress and progress.task == task and failure.cause in RESUMABLE_CAUSES:
             continue
+        is_upgrade_dump = failure.cause == BackupCause.DUMP and node.root.exists(
+            upgrade_request(job.identity)
+        )
+        if task is BackupTask.BACKUP and is_upgrade_dump and failure.count - is_running < _UPGRADE_ATTEMPTS:
+            continue  # status shows that the upgrade waits for its backup
         if failure.cause == BackupCause.PENDING and (
             failure.count < _PATIENCE or job.bundle.declaration.transfers
         ):
             why = f": {failure.message}"
+        elif isinstance(job, FinalBackup):
+            problem = f"cannot take the final restore point of the removed {job.declared.assignment}"
+            yield Condition(subject, reason, f"{problem}: {failure.message}")
         elif isinstance(job, RemovedBackup):
             verb = {BackupTask.PRUNE: "purge", BackupTask.VERIFY: "verify"}.get(task, "list")
             yield Condition(subject, reason, f"cannot {verb} the backups of {job.name}: {failure.message}")
@@ -128,6 +143,7 @@ def _maintain_logins(
     served = (
         [each for each in declaration.backup.served if each.password in secrets] if declaration.backup else []
     )
+    kept = declaration.backup.kept_logins if declaration.backup else ()
     for id_ in sorted(declaration.assignments.keys() & healthy):
         provisions = declaration.assignments[id_].provides.values()
         used = {consumer.as_ for each in provisions for consumer in each.consumers}
@@ -140,7 +156,7 @@ def _maintain_logins(
             passwords = {one.name: secrets[one.password].value for one in served if one.port == each.port}
             try:
                 with suppress(BackendDownError, BackendTimeoutError):  # the provide step reports these
-                    for name in sorted(reconcile_dump_logins(each.adapter, backend, passwords) - used):
+                    for name in sorted(reconcile_dump_logins(each.adapter, backend, passwords, kept) - used):
                         if not _REPLACED_DATABASE.search(name):
                             kind = "bucket" if each.adapter == "s3" else "database"
                             yield f"{id_}.{name}", f"a {kind} that no application requires"

@@ -20,6 +20,7 @@ from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import BACKUP_UNITS, BusyError
 from gitmesh.host.node.programs import ContainerError, last_line, run, runs_release_job, unit_state
 from gitmesh.host.pull.backups.application_backup import ApplicationBackup, without_pulls
+from gitmesh.host.pull.backups.final_backup import FinalBackup
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.host.pull.backups.removed_backup import RemovedBackup
 from gitmesh.host.pull.local_node import LocalNode
@@ -46,6 +47,7 @@ def backup_jobs(node: LocalNode, bundle: OpenedBundle | None) -> list[BackupJob]
     # The mesh comes first, because its backup holds the passwords of the others.
     mesh = [MeshBackup(node, bundle)] if is_vault(bundle.verified.trusted.root, node.name) else []
     jobs = [*mesh, *(ApplicationBackup(node, bundle, id_) for id_ in bundle.declaration.backup.sets)]
+    jobs += (FinalBackup(node, bundle, identity) for identity in bundle.declaration.backup.final)
     jobs += (RemovedBackup(node, bundle, identity) for identity in bundle.declaration.backup.removed)
     for each in jobs:
         each.follow_clock(node.now)

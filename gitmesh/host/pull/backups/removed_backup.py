@@ -21,7 +21,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.vault.local_reveal import KeptPasswords, UnknownSecretError, kept_passwords
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 
-_STATE_PREFIX = "removed-"
+STATE_PREFIX = "removed-"
 
 
 class RemovedBackup(BackupJob):
@@ -33,7 +33,8 @@ class RemovedBackup(BackupJob):
         assert bundle.declaration.backup is not None
         declared = bundle.declaration.backup.removed[identity]
         self._is_purging = declared is RemovedState.PURGING
-        super().__init__(node.root, bundle, identity, f"{_STATE_PREFIX}{declared}-{identity}")
+        self._awaits_final = declared is RemovedState.SAVING
+        super().__init__(node.root, bundle, identity, f"{STATE_PREFIX}{declared}-{identity}")
 
     @property
     def is_purged(self) -> bool:
@@ -60,13 +61,19 @@ class RemovedBackup(BackupJob):
         if self._is_purging:
             self._delete()
             return
-        self.state.status = replace(self.state.status, removed=self._kept.assignment)
+        self.refresh()
+        if task is BackupTask.VERIFY:
+            self._verify(now)
+
+    def refresh(self) -> None:
+        """List the points into `state`. Raises `BackupError`."""
+        self.state.status = replace(
+            self.state.status, removed=self._kept.assignment, awaits_final=self._awaits_final or None
+        )
         points: list[Point] = []
         for generation in sorted(self._kept.passwords):
             points += list_points(self.repository(generation), generation)
         self.state.status = replace(self.state.status, points=tuple(points))
-        if task is BackupTask.VERIFY:
-            self._verify(now)
 
     def repository(self, generation: int) -> Repository:
         if generation not in self._kept.passwords:
@@ -105,5 +112,5 @@ def forget_earlier_removals(node: LocalNode, jobs: list[BackupJob]) -> None:
     """Delete the state of ended jobs, which would be wrong if their application were removed again."""
     current = {f"{each.identity}.json" for each in jobs}
     for name in node.root.entries(BACKUPS):
-        if name.startswith(_STATE_PREFIX) and name.endswith(".json") and name not in current:
+        if name.startswith(STATE_PREFIX) and name.endswith(".json") and name not in current:
             node.root.remove(f"{BACKUPS}/{name}")

@@ -23,6 +23,7 @@ from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.providers.served_consumers import inherited_consumers
 from gitmesh.host.pull.backoff import NOT_A_NODE, Backoff, update_backoff
 from gitmesh.host.pull.fetch_documents import FetchedDocuments
+from gitmesh.host.pull.final_sources import keep_final_sources
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.local_vault import run_vault_if_held
 from gitmesh.host.pull.pull_result import Notes
@@ -188,6 +189,7 @@ def _accept_bundle(node: LocalNode, bundle: OpenedBundle, notes: Notes) -> None:
     if seq > load_counters(node.root).deploy.seq:
         notes.new.append(f"accepted deploy {seq}")
     save_counters(node.root, bundle.counters)
+    keep_final_sources(node.state, bundle.declaration)
     node.state.accept(seq, bundle.files, node.state.bundles_in_use())
     pair = node.keys.for_slice(bundle.files["slice.json"])
     if node.keys.is_next(pair) and bundle.renewed:
