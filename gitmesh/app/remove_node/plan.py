@@ -18,6 +18,7 @@ from gitmesh.app.remove_node.final_mesh import with_node_retired
 from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
+from gitmesh.app.status.removed_backups import unsaved_on_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
@@ -60,6 +61,7 @@ def preview_removal(removal: Removal) -> RemovalPreview:
         services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
     )
     preview.public += dns_changes(removal)
+    preview.warnings += unsaved_on_node(removal.checkout, removal.old, moving=removal.services)
     if not removal.node.retired and OldMachine(removal).needs_tunnel:
         preview.warnings.append(
             f"you reach {removal.old} only through WireGuard, "
