@@ -7,15 +7,12 @@ import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
-from pathlib import Path
 from urllib.parse import quote
 
 from msgspec.structs import replace
 
 from gitmesh.core.data.handover import OUTCOMES
-from gitmesh.core.data.marker import AwaitedContent, Marker, marker_of
 from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
-from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of
@@ -26,7 +23,7 @@ from gitmesh.host.backup.dumps import find_omissions
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.pause import paused_containers
 from gitmesh.host.backup.points import expire_points, list_points, repository_of, retained_points
-from gitmesh.host.backup.restic import BackupError, Repository
+from gitmesh.host.backup.restic import Repository
 from gitmesh.host.backup.state import (
     BackupTask,
     next_backup,
@@ -37,17 +34,15 @@ from gitmesh.host.backup.state import (
 from gitmesh.host.backup.take import PointRequest, take_point
 from gitmesh.host.backup.verify import trust_note, verify_point
 from gitmesh.host.data.journal import load_journals, load_receipts
-from gitmesh.host.data.store import expected_in
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.data_lock import data_lock, is_fenced
 from gitmesh.host.node.home import HOME, BusyError
-from gitmesh.host.node.markers import folder_of, marker_in
-from gitmesh.host.node.programs import ContainerError, has_systemd, runs_release_job
+from gitmesh.host.node.programs import has_systemd, runs_release_job
+from gitmesh.host.pull.backups.point_inputs import await_image, checked_path
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.verify import reopen
-from gitmesh.host.runtimes.images import fetch_image
 
 _CONNECT_SECONDS = 5
 
@@ -228,7 +223,7 @@ class ApplicationBackup(BackupJob):
         source = reopen(node, node.state.accepted(applied.bundle or None) or {}, Notes(), older_root=True)
         commit = source.verified.approval.source.commit if source else ""
         folders = {
-            name: self._checked_path(spec, name)
+            name: checked_path(self.root, self.bundle.declaration.mesh, spec, name)
             for name in spec.directories
             if name in chosen.directories or name not in self._declared.directories
         }
@@ -270,19 +265,6 @@ class ApplicationBackup(BackupJob):
         now = int(time.monotonic() + clock_offset)
         self.state.next_pause = next_backup(self.spec.settings.schedule, now)
         save_state(self.root, self.identity, self.state)
-
-    def _checked_path(self, spec: AssignmentSpec, name: str) -> str:
-        """Return a directory's path if its data is present. restic would save an unmounted disk as empty."""
-        directory, marker = spec.directories[name], marker_of(self.bundle.declaration.mesh, spec, name)
-        path = Path(self.root.shown(directory.location)).resolve()
-        expected = marker and expected_in(self.root, folder_of(marker.as_, marker.directory))
-        if directory.moving or isinstance(expected, AwaitedContent):
-            raise BusyError(f"the data of {directory.location} has not arrived")
-        if not path.is_dir() or (
-            isinstance(expected, Marker) and marker_in(self.root, directory.location) != expected
-        ):
-            raise BackupError(f"{directory.location} is missing its data")
-        return str(path)
 
     @contextmanager
     def _pause(self, digest: str) -> Iterator[None]:
@@ -334,20 +316,7 @@ class ApplicationBackup(BackupJob):
         self.state.status = replace(self.state.status, points=tuple(sorted(set(points) - expired)))
 
     def _fetch_image(self, image: str) -> None:
-        while True:
-            try:
-                declaration, values, deadline = (
-                    self.bundle.declaration,
-                    self.bundle.values,
-                    time.monotonic() + 60,
-                )
-                return fetch_image(
-                    self.root, declaration, values, image=image, now=self._node.now, deadline=deadline
-                )
-            except ContainerError as error:
-                if error.reason is not Reason.AWAITS_IMAGE:
-                    raise
-            time.sleep(5)
+        await_image(self._node, self.bundle, image)
 
 
 def _omissions(request: PointRequest) -> Iterator[tuple[str, str]]:
