@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
 from gitmesh.app.edits.save_edits import Changes
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.recover.journal import RecoveryPlan
-from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder, host_git, take_seat
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.backup import CREDENTIAL

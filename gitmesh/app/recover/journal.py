@@ -8,8 +8,8 @@ import msgspec
 from msgspec import Struct
 
 from gitmesh import fsops
+from gitmesh.app.edits.lost_data import LostService
 from gitmesh.app.nodes.preflight import FirstMachine
-from gitmesh.app.recover.lost_data import LostService
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.vault.mesh_archive import BUNDLE
 

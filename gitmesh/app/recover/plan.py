@@ -14,6 +14,8 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.app.checks.stages import describe_refusal
+from gitmesh.app.edits.lost_data import LostService, plan_lost_services
+from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.next_root import load_signer
 from gitmesh.app.nodes.argument_formats import check_formats
@@ -33,8 +35,6 @@ from gitmesh.app.nodes.preflight import (
 from gitmesh.app.publish.base import update_main
 from gitmesh.app.recover.backups import BackupReader
 from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
-from gitmesh.app.recover.lost_data import LostService, plan_lost_services
-from gitmesh.app.recover.point_choice import FallbackConsent, choose_point
 from gitmesh.app.recover.validation import feasible_services
 from gitmesh.app.remote.access import HERE
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import fsops
+from gitmesh.app.edits.lost_data import clear_confirmations, restore_services
 from gitmesh.app.edits.save_edits import Changes, write_changes
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.deploy_keys import update_node_keys
@@ -27,7 +28,6 @@ from gitmesh.app.recover.commits import (
     with_roles_moved,
 )
 from gitmesh.app.recover.journal import JOURNAL, SAVED_BUNDLE, RecoveryPlan
-from gitmesh.app.recover.lost_data import clear_confirmations, restore_services
 from gitmesh.app.recover.plan import RecoverOptions
 from gitmesh.app.recover.validation import require_valid_result, without_refused
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback, run_steps

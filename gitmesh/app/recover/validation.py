@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from gitmesh.app.checks.stages import as_deployed, check_stages, describe_refusal
+from gitmesh.app.edits.lost_data import LostService, clear_confirmations, restore_services
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.recover.commits import with_roles_moved
 from gitmesh.app.recover.journal import RecoveryPlan
-from gitmesh.app.recover.lost_data import LostService, clear_confirmations, restore_services
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.repo.yaml.edit import put
 

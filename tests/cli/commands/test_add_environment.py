@@ -7,7 +7,7 @@ import pytest
 
 from gitmesh.app.compose_import.assignments import update_assignments
 from gitmesh.app.edits.earlier_config import with_earlier_config
-from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
+from gitmesh.app.edits.lost_data import plan_lost_services, restore_services
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.declare.declarations import build_declarations

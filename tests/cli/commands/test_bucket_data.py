@@ -12,8 +12,8 @@ import pytest
 from minio import Minio
 from minio.commonconfig import Tags
 
+from gitmesh.app.edits.lost_data import plan_lost_services
 from gitmesh.app.edits.restore_request import saved_data
-from gitmesh.app.recover.lost_data import plan_lost_services
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import without_newer_keys
 from gitmesh.core.data.orphans import describe_orphan

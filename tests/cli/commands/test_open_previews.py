@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.edits.close_previews import close_previews
+from gitmesh.app.edits.lost_data import plan_lost_services, restore_services
 from gitmesh.app.edits.rename_edits import rename_in_files
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.recover import stages
-from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
 from gitmesh.app.remove_node.plan import _node_conflicts
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.services.previews import expired_previews, open_preview

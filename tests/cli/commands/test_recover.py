@@ -10,11 +10,11 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from gitmesh.app.edits.lost_data import plan_lost_services, restore_services
+from gitmesh.app.edits.point_choice import choose_point
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.recover.backups import BackupReader
-from gitmesh.app.recover.lost_data import plan_lost_services, restore_services
 from gitmesh.app.recover.plan import RecoverOptions, _clone_backup, _plan
-from gitmesh.app.recover.point_choice import choose_point
 from gitmesh.app.remote import access
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import HostDownError, LoginRejectedError, UnreachableError
