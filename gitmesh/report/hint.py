@@ -24,3 +24,8 @@ class Hint(Struct, frozen=True):
         where = f"as root on {self.node}" if self.as_root else f"on {self.node}"
         comment = ", ".join(filter(None, (self.node and where, self.remark)))
         return f"{self.command}  # {comment}" if comment else self.command
+
+
+def lost_node_command(node: str, to: str | None = None) -> str:
+    """Return the command that restores a lost node's services on the node `to`."""
+    return f"gitmesh node remove {node} --to {to or 'NODE'} --lost"

@@ -26,6 +26,7 @@ from gitmesh.report import status as by_node
 from gitmesh.report.backups import backup_summary
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node, without_node
 from gitmesh.report.hint import Hint
+from gitmesh.report.missing_data import lacks_data
 from gitmesh.report.newer_images import image_notes
 from gitmesh.report.node_details import node_lines
 from gitmesh.report.rollouts import ROLLOUT_REASONS
@@ -258,6 +259,8 @@ def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
         return [Hint("gitmesh explain awaits-deploy")]  # the deployed controller cannot help
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
         return [Hint("gitmesh deploy", node_of(status.controller), remark="to see why the deploy is blocked")]
+    if subject in status.restores and lacks_data(condition):
+        return [Hint(each, remark="if the data is lost") for each in status.restores[subject]]
     if condition.reason is Reason.PROVIDER_REFUSED and is_data_lost(condition.message):
         # Logs do not help with lost data, and not every server type has a restore command.
         restore = find_restore_command(condition.message, subject)

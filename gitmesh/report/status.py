@@ -199,6 +199,8 @@ class MeshStatus(Struct, frozen=True):
     """Whether the clone's mesh.yaml has no `backup` section."""
     previews: Collection[str] = ()
     """The disposable assignments."""
+    restores: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The commands that restore each assignment whose data is missing, if backups have it."""
 
     @property
     def warnings(self) -> list[str]:

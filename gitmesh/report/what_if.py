@@ -7,9 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import DataOrigin, Record
+from gitmesh.report.hint import lost_node_command
 from gitmesh.report.safe import safe
 from gitmesh.report.uses import Use, describe_losses
 
@@ -49,6 +51,13 @@ class Loss(Struct, frozen=True):
     seats: Mapping[str, str]
     kept: Sequence[UnreplicatedData]
     to: str
+    is_restorable: bool
+
+
+def is_restorable(node: str, record: Record) -> bool:
+    """Return whether `gitmesh node remove --lost` can restore the node's services from backups."""
+    has_roles = any(node_of(record.holders.get(seat, "")) == node for seat in SEAT_EFFECTS)
+    return can_read(record.formats or FIRST_RELEASE, V0_4) and bool(record.backups) and not has_roles
 
 
 def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]) -> Loss:
@@ -83,7 +92,10 @@ def losses_of(
             where = "the bare repository, which has the copy of the vault's store"
             kept.append(UnreplicatedData(seats[_GIT], "repo", where, directory=False))
         lack = _broken_uses(stop, served)
-        found[node] = Loss(node=node, stop=stop, lack=lack, seats=seats, kept=kept, to=next(free, "NODE"))
+        to, restorable = next(free, "NODE"), is_restorable(node, record)
+        found[node] = Loss(
+            node=node, stop=stop, lack=lack, seats=seats, kept=kept, to=to, is_restorable=restorable
+        )
     return found
 
 
@@ -127,6 +139,8 @@ def move_steps(loss: Loss) -> list[str]:
     moves = [each for each in loss.stop if each != loss.seats.get(_GIT)]
     if not moves:
         return []
+    if loss.is_restorable:
+        return [lost_node_command(loss.node, loss.to)]
     steps = [_MANUAL_STEPS[each] for each in _MANUAL_STEPS if each in loss.seats]
     # A moved service starts only after its old node reports that it stopped, or is revoked.
     steps.append(f"gitmesh node revoke {loss.node}")
@@ -172,6 +186,14 @@ def replace_steps(loss: Loss) -> list[str]:
 
 def render(loss: Loss) -> str:
     """Render the effects and recovery steps as plain text."""
+    target = "a node of your choice" if loss.to == "NODE" else loss.to
+    ways = [
+        ("to restore the node on another machine", replace_steps(loss)),
+        (f"to move its services to {target}", move_steps(loss)),
+    ]
+    if loss.is_restorable and loss.stop:
+        ways.reverse()
+    (first, first_steps), (second, second_steps) = ways
     parts = {
         "services that stop": list(loss.stop),
         "affected services on other nodes": list(describe_losses(loss.lack)),
@@ -179,10 +201,8 @@ def render(loss: Loss) -> str:
         "data stored only on this node (recoverable only from a backup)": [
             f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
         ],
-        "to restore the node on another machine": replace_steps(loss),
-        f"or to move its services to {loss.to}"
-        if loss.to != "NODE"
-        else "or to move its services to a node of your choice": move_steps(loss),
+        first: first_steps,
+        f"or {second}": second_steps,
     }
     lines = [f"without {loss.node}:" if loss.stop else f"without {loss.node}, no services stop"]
     for title, entries in parts.items():

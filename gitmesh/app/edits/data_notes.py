@@ -12,6 +12,8 @@ from gitmesh.core.data.removed_backups import has_backups
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.resolve.final_points import final_point_note
+from gitmesh.report.hint import lost_node_command
+from gitmesh.report.what_if import is_restorable
 
 
 def earlier_backup_notes(before: Checkout, id_: str) -> Iterator[str]:
@@ -49,6 +51,16 @@ def transfer_notes(after: Checkout) -> Iterator[str]:
         if names and id_ not in after.record.transfers:
             yield f"the data of {transfer.spec.assignment} moves automatically when this is deployed: {names}"
             yield "the service stops only for the handover, and the old copy is kept until you purge it"
+            ends = {(each.node, transfer.targets[name].node) for name, each in transfer.origins.items()}
+            for old, new in sorted(ends):
+                if old != new:
+                    fix = lost_node_advice(after, old, new)
+                    yield f"the copy needs {old} to be running; if it is lost, undo this edit and run: {fix}"
+
+
+def lost_node_advice(checkout: Checkout, old: str, new: str) -> str:
+    """Return the command that restores the services of the node `old`, or else prints the steps."""
+    return lost_node_command(old, new) if is_restorable(old, checkout.record) else f"gitmesh what-if {old}"
 
 
 def with_data_notes(edit: MeshEdit) -> MeshEdit:

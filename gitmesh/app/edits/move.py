@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gitmesh.app.edits.close_previews import close_previews, previews_of
-from gitmesh.app.edits.data_notes import transfer_notes
+from gitmesh.app.edits.data_notes import lost_node_advice, transfer_notes
 from gitmesh.app.edits.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.app.edits.save_edits import MeshEdit, edit_errors
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
@@ -187,12 +187,16 @@ def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list
             by_node.setdefault(recorded.moving[name].node, []).append(name)
         elif not known:
             by_node.setdefault(node_of(old), []).append(name)
-    for node, names in by_node.items():
+    for node, names in list(by_node.items()):
         listed, target = ", ".join(names), after.mesh.nodes.get(node)
         if target is not None and target.state == "revoked":
             yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup"
-            if after.mesh.backup:
-                yield f"to use a restore point, which needs no --moved, deploy and run: gitmesh restore {new}"
+            if after.mesh.backup and record.backups.get(recorded.as_):
+                yield f"deploy this change, then run: gitmesh restore {new}"
+                fix = lost_node_advice(after, node, node_of(new))
+                yield f"to restore all services of {node} instead, undo this edit and run: {fix}"
+                directories = [name for name in directories if name not in names]
+                del by_node[node]
         else:
             ran = "" if known else ", if it ran there"
             yield f"its directories are on {node}{ran}: {listed}; copy them while the service is stopped"

@@ -28,6 +28,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.declaration_outline import DeclarationOutline
 from gitmesh.core.model.frozen_text import NODE_LEFT, has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
+from gitmesh.core.model.mesh import Mesh, Node
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.deploy.content import approved_record, approved_slice
 from gitmesh.deploy.remote_state import Origin, deployed_root, last_valid_head, newest_root
@@ -37,6 +38,8 @@ from gitmesh.repo.git.run import Access, RemoteError, RepoError
 from gitmesh.repo.git.transport import fetch, without_credentials
 from gitmesh.report.expiry import Expiry, first_expired, stages_within
 from gitmesh.report.from_format1 import describe_wait
+from gitmesh.report.hint import lost_node_command
+from gitmesh.report.missing_data import with_restore_advice
 from gitmesh.report.newer_images import with_findings
 from gitmesh.report.report_summary import (
     active_pause,
@@ -51,6 +54,7 @@ from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
 from gitmesh.report.status import FAILED, RETIRED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
+from gitmesh.report.what_if import is_restorable
 from gitmesh.report.wording import join_with_and, short_time
 from gitmesh.trust.applied import is_applied
 from gitmesh.trust.canonical import digest
@@ -153,12 +157,18 @@ class PublishedMesh(Struct, frozen=True, dict=True):
     def reports(self, nodes: Collection[str]) -> dict[str, Report]:
         """Return the verified reports of the unrevoked `nodes`."""
         found = {}
-        for node in sorted(nodes):
-            slice_, blob = self.slice(node), self.mail.get(f"report/{node}", {}).get("report.json")
-            if blob and slice_ is not None and slice_.state is not NodeState.REVOKED:
-                with suppress(VerificationError):
-                    found[node] = verify_report(blob, slice_, self.head.trusted.root.mesh)[0]
+        for slice_ in filter(None, map(self.slice, sorted(nodes))):
+            if slice_.state is not NodeState.REVOKED and (report := self.last_report(slice_.node)):
+                found[slice_.node] = report
         return found
+
+    def last_report(self, node: str) -> Report | None:
+        """Return the node's verified report, even if the node is revoked."""
+        slice_, blob = self.slice(node), self.mail.get(f"report/{node}", {}).get("report.json")
+        if blob and slice_ is not None:
+            with suppress(VerificationError):
+                return verify_report(blob, slice_, self.head.trusted.root.mesh)[0]
+        return None
 
     def answers(self, slice_: Slice) -> dict[str, bytes]:
         """Return the unverified answer documents from the node's current providers, by providing node."""
@@ -341,6 +351,7 @@ def status_of(
         warnings.append(
             f"changes to {skipped} reach all nodes at once until you remove `rollout.skip` from mesh.yaml"
         )
+    warnings += _unfinished_removals(published.checkout.mesh)
     exposed = []
     vault = published.slice(head.trusted.root.roles.vault.node)
     if revoked or (vault and any(each.cut_off for each in vault.secrets.values())):
@@ -360,7 +371,7 @@ def status_of(
         message = f"has expired, so nodes keep running their last accepted deploy: {expiry.command}"
         conditions.append(Condition(expiry.what, Reason.EXPIRED, message, Severity.FAILED, expiry.at))
     images = next((each.images for each in nodes if vault and each.node == vault.node), ())
-    return MeshStatus(
+    status = MeshStatus(
         mesh=mesh.name,
         seq=head.deploy.seq,
         commit=head.approval.source.commit,
@@ -382,6 +393,18 @@ def status_of(
         lacks_backup_settings=mesh.backup is None,
         previews={id_ for id_, each in published.record.assignments.items() if each.disposable},
     )
+    return with_restore_advice(status, published.record)
+
+
+def _unfinished_removals(mesh: Mesh) -> Iterator[str]:
+    """Yield a warning for each planned removal. A lost node fails until its services have moved."""
+    for name, node in sorted(mesh.nodes.items()):
+        if node.successor and node.is_member:
+            command = f"gitmesh node remove {name}"
+            yield (
+                f"the removal of {name} is not finished; to continue: {command} --to {node.successor}; "
+                f"to cancel: {command} --cancel"
+            )
 
 
 def collect_node_statuses(origin: Origin) -> MeshStatus:
@@ -521,7 +544,7 @@ def _node_status(
     if slice_.state is NodeState.REVOKED:
         if known is not None and known.retired and not assignments:
             return NodeStatus(name, note=RETIRED, notes=[RETIRED], approved=False)
-        return _revoked_status(name, assignments, known is not None and known.enrol is not None)
+        return _revoked_status(name, assignments, known, published.record)
     baseline = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
     blob = published.mail.get(f"report/{name}", {}).get("report.json")
     silent, is_renamed = "has not reported yet", known is not None and known.was is not None
@@ -558,12 +581,15 @@ def _unreported_status(
     )
 
 
-def _revoked_status(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
-    """Return a revoked node's status, ignoring its reports. If `replaced`, another machine may enrol."""
+def _revoked_status(name: str, assignments: Sequence[str], known: Node | None, record: Record) -> NodeStatus:
+    """Return a revoked node's status, ignoring its reports."""
 
     def describe_fix(id_: str) -> str:
-        if replaced:
+        if known and known.enrol:
             return f"has no node until another machine enrols as {name}"
+        if is_restorable(name, record):
+            command = lost_node_command(name, known.successor if known else None)
+            return f"has no node: {command}, or gitmesh node replace {name}"
         return f"has no node: gitmesh move {id_} NODE, or gitmesh node replace {name}"
 
     conditions = []
