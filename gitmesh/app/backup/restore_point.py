@@ -13,6 +13,7 @@ from gitmesh.app.backup.copy_source import borrow_keys, describe_copy, require_c
 from gitmesh.app.backup.reassign import find_restore_subject
 from gitmesh.app.backup.restored_images import ImageReset, image_resets
 from gitmesh.app.backup.select_point import select_point
+from gitmesh.app.backup.unlisted_points import awaits_listing, no_points_error
 from gitmesh.app.edits.assignment_draft import open_assignment
 from gitmesh.app.edits.assignment_edits import place_requirement
 from gitmesh.app.edits.restore_request import (
@@ -33,7 +34,7 @@ from gitmesh.app.publish.committed_change import CommittedChange
 from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
 from gitmesh.app.publish.pull_requests import PushedBranch
 from gitmesh.app.status.mesh_status import collect_status
-from gitmesh.app.waiting.await_restore import is_running, restore_phase
+from gitmesh.app.waiting.await_restore import await_points, is_running, restore_phase
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.data.receipts import pending_restore
@@ -88,8 +89,13 @@ def request_restore(
     options: RestoreOptions,
     confirm: Callable[[PointRestore], None],
     credentials: Path | None = None,
+    *,
+    on_waiting: Callable[[str], None] | None = None,
 ) -> tuple[PointRestore, PushedBranch | None]:
-    """Commit and push a restore, unless the same one is under way. Return its pull request, if any."""
+    """Commit and push a restore, unless the same one is under way. Return its pull request, if any.
+
+    With `on_waiting`, first wait for the points of an application that has just moved.
+    """
     clone = OperatorClone(folder)
     if clone.branch() != "main":
         raise CommandError("a restore must start from main", "git switch main")
@@ -97,6 +103,9 @@ def request_restore(
     base = prepare_clone(clone, lambda change: _requests_restore(change, name))
     main = open_mesh(folder, base.commit)
     saved = find_restore_subject(main, status, name)
+    if on_waiting and options.from_ is None and not saved.changes and awaits_listing(saved):
+        status, main = await_points(folder, saved.assignment, on_waiting), main.fetched()
+        saved = find_restore_subject(main, status, name)
     id_, checkout = saved.assignment, saved.checkout
     source = None if options.from_ is None else require_copy_source(checkout, id_, options.from_)
     owner = find_restore_subject(main, status, source.id) if source else saved
@@ -107,11 +116,7 @@ def request_restore(
             "gitmesh status",
         )
     if not owner.points:
-        raise CommandError(
-            f"the node of {owner.assignment} reports no restore point\n"
-            "to load a database dump, pass its FILE",
-            "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
-        )
+        raise no_points_error(owner)
     restore, changes = _plan_restore(checkout, status, id_, owner.points, options, source=source)
     restore = replace(restore, is_reassigned=bool(saved.changes))
     title = f"Restore {id_} to {in_utc(restore.point.time)}" + (f" of {source.id}" if source else "")

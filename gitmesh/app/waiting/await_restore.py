@@ -13,6 +13,7 @@ from gitmesh.core.model.condition import BACKUP_REASONS, MAIN, Reason
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import TransferPhase, restore_id
+from gitmesh.report.backups import backups_of
 from gitmesh.report.causes import Cause
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import AT_GOAL, MeshStatus
@@ -20,6 +21,7 @@ from gitmesh.report.status import AT_GOAL, MeshStatus
 _PATIENCE_SECONDS = 150
 """How long a failure may last. Nodes report the lost data as a failure until all of them have pulled."""
 _STALL_MINUTES = 120
+_LISTING_MINUTES = 5
 _UNRELATED = {*BACKUP_REASONS, Reason.AWAITS_CERTIFICATE}
 
 
@@ -73,6 +75,17 @@ def await_restore(
         raise CommandError(message, "gitmesh status --watch")
     message = f"the restore is stuck; the nodes keep trying until you revert its commit\n\n{details}"
     raise CommandError(message, "gitmesh status")
+
+
+def await_points(folder: Path, id_: str, on_waiting: Callable[[str], None]) -> MeshStatus:
+    """Return the status once the new node of `id_` has listed its restore points, or should have."""
+
+    def remaining(round_: Round) -> list[str]:
+        saved = backups_of(round_.status).sets.get(id_)
+        return [] if saved and saved.points else [f"{node_of(id_)} has not listed the restore points yet"]
+
+    goal = Goal([id_], remaining, lambda _: True, needs_reports=True)
+    return await_deployment(open_mesh(folder, "HEAD"), goal, _LISTING_MINUTES, on_waiting).last.status
 
 
 def restore_phase(checkout: Checkout, status: MeshStatus, id_: str) -> TransferPhase | None:

@@ -276,7 +276,8 @@ def _restore_point(
             raise CommandError("nothing was written")
 
     folder = open_mesh(repo).require_settings().folder
-    chosen, proposal = request_restore(folder, name, options, review, credentials)
+    on_waiting = None if wait == 0 else lambda why: show(f"waiting: {why}")
+    chosen, proposal = request_restore(folder, name, options, review, credentials, on_waiting=on_waiting)
     id_, result, following = chosen.assignment, "requested", "gitmesh status --watch"
     show(proposal.describe() if proposal else "pushed; the restore continues if you stop waiting")
     if proposal:
