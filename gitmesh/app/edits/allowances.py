@@ -24,7 +24,12 @@ def allow_last_removal(after: Checkout, id_: str) -> dict[str, bytes]:
     # The entry would also give up data that is still being moved away from this provider.
     if Code.DROP_UNSAID not in codes or Code.PROVIDER_IN_USE in codes:
         return {}
-    return _set_allowances(after, sorted({*after.mesh.allow_drop, node}))
+    return allow_drop(after, node)
+
+
+def allow_drop(checkout: Checkout, node: str) -> dict[str, bytes]:
+    """Return the change that confirms all removals from `node` in this commit."""
+    return _set_allowances(checkout, sorted({*checkout.mesh.allow_drop, node}))
 
 
 def clear_spent_allowances(checkout: Checkout) -> dict[str, bytes]:

@@ -49,6 +49,8 @@ class RemovalCommit(StrEnum):
     ROLES = "Move the roles of"
     RETIREMENT = "Retire"
     CANCELLATION = "Keep"
+    REVOCATION = "Revoke the lost node"
+    RESTORATION = "Restore the services of"
 
 
 class OperatorNeededError(Exception):
@@ -119,13 +121,17 @@ class StageCommits(Struct, frozen=True):
         if not all(self.old in side.mesh.nodes for side in (change.before, change.after)):
             return None
         before, after = (Removal(side, self.old, "") for side in (change.before, change.after))
+        has_fewer_services = len(after.assignments) < len(before.assignments)
+        if after.node.state == "revoked" and after.node.successor and not after.node.retired:
+            if (before.node.state, before.node.successor) != (after.node.state, after.node.successor):
+                return RemovalCommit.REVOCATION
+            return RemovalCommit.RESTORATION if has_fewer_services else None
         if before.node.successor and before.roles != after.roles:
             return RemovalCommit.ROLES
         if after.node.retired and not before.node.retired:
             return RemovalCommit.RETIREMENT
         if before.node.successor and not after.node.successor:
             return RemovalCommit.CANCELLATION
-        has_fewer_services = len(after.assignments) < len(before.assignments)
         if after.node.successor and (has_fewer_services or not before.node.successor):
             return RemovalCommit.SERVICES
         return None

@@ -10,11 +10,13 @@ from functools import partial
 from msgspec import Struct
 
 from gitmesh.app.checks.stages import check_stages, describe_refusal
+from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.install import parse_facts
 from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remove_node.final_mesh import with_node_retired
+from gitmesh.app.remote.ssh import UnreachableError
 from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
@@ -29,6 +31,7 @@ from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.host.data.drivers.rsync import GROUP_PORTS, PORTS
+from gitmesh.report.hint import lost_node_command
 from gitmesh.report.plan_risks import describe_public_change
 from gitmesh.trust.documents import FRESH_REF
 
@@ -42,6 +45,21 @@ class MovingData(Struct, frozen=True):
     size: int
 
 
+class DataLoss(Struct, frozen=True, kw_only=True):
+    """What an assignment loses with a node: its writes in the `age` seconds since the `time` of its `point`.
+
+    `empty` requirements start without data. `missing` ones have no backup, and wait for the operator.
+    """
+
+    assignment: str
+    point: str | None = None
+    time: int = 0
+    age: int = 0
+    fallback: bool = False
+    empty: tuple[str, ...] = ()
+    missing: tuple[str, ...] = ()
+
+
 class RemovalPreview(Struct, kw_only=True):
     """The effects of a removal (schemas/node-remove.json). It cannot begin while there are `conflicts`."""
 
@@ -53,12 +71,15 @@ class RemovalPreview(Struct, kw_only=True):
     public: list[str] = []
     warnings: list[str] = []
     conflicts: list[str] = []
+    losses: list[DataLoss] = []
+    skipped: list[str] = []
+    credentials: list[str] = []
 
 
 def preview_removal(removal: Removal) -> RemovalPreview:
     """Return the effects of the remaining stages, without changing anything. Raises `CommandError`."""
     preview = RemovalPreview(
-        services=removal.services, roles=removal.roles, left_behind=list(_left_behind(removal))
+        services=removal.services, roles=removal.roles, left_behind=list(left_behind(removal))
     )
     preview.public += dns_changes(removal)
     preview.warnings += unsaved_on_node(removal.checkout, removal.old, moving=removal.services)
@@ -80,7 +101,7 @@ def preview_removal(removal: Removal) -> RemovalPreview:
     preview.interruptions += _interruptions(removal)
     preview.data += _measure_data(removal, after)
     preview.conflicts += _space_conflicts(removal, preview.data)
-    preview.conflicts += _target_conflicts(removal, after, preview.data)
+    preview.conflicts += target_conflicts(removal, after, preview.data)
     if GIT in removal.roles:
         preview.conflicts += _git_conflicts(removal)
         preview.public.append(f"the mesh's repository moves to {removal.new}, so other clones need a new URL")
@@ -166,7 +187,7 @@ def _move_conflicts(removal: Removal, after: Checkout) -> Iterator[str]:
             )
 
 
-def _left_behind(removal: Removal) -> Iterator[str]:
+def left_behind(removal: Removal) -> Iterator[str]:
     record = removal.checkout.record
     for each in removal.assignments:
         if each.spread:
@@ -204,7 +225,13 @@ def _measure_data(removal: Removal, after: Checkout) -> Iterator[MovingData]:
     commands = {
         name: f"du -sB1 {shlex.quote(part.source.location)}/ | cut -f1" for name, part in parts.items()
     }
-    sizes = _query(removal, removal.old, commands)
+    try:
+        sizes = _query(removal, removal.old, commands)
+    except UnreachableError as error:
+        advice = f"if {removal.old} is permanently lost, restore its services from their backups"
+        raise CommandError(
+            f"{error.message}\n{advice}", lost_node_command(removal.old, removal.new)
+        ) from None
     for name, part in sorted(parts.items()):
         yield MovingData(name, part.source.location, part.target.location, int(sizes[name] or 0))
 
@@ -226,7 +253,7 @@ def _space_conflicts(removal: Removal, data: list[MovingData]) -> Iterator[str]:
             yield f"{mount} on {removal.new} needs {(size - free[mount]) // 10**6 + 1:,} MB more free space"
 
 
-def _target_conflicts(removal: Removal, after: Checkout, data: list[MovingData]) -> Iterator[str]:
+def target_conflicts(removal: Removal, after: Checkout, data: list[MovingData]) -> Iterator[str]:
     """Yield the conflicts with things on the new machine that the mesh does not know about."""
     new, targets = removal.new, list(map(removal.target_of, removal.services))
     tests = {}

@@ -21,6 +21,7 @@ from gitmesh.core.model.format_versions import V0_4, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Node
 from gitmesh.core.resolve.backups import is_dumped
+from gitmesh.report.hint import lost_node_command
 
 _ROLES = (GIT, CONTROLLER, VAULT)
 
@@ -33,7 +34,7 @@ class Removal(Struct, frozen=True):
     new: str
 
     @classmethod
-    def of(cls, checkout: Checkout, old: str, to: str | None) -> Removal:
+    def of(cls, checkout: Checkout, old: str, to: str | None, *, is_lost: bool = False) -> Removal:
         """Return the removal that main has begun, or a new one. Raises `CommandError`."""
         node = require_node(checkout.mesh, old)
         resolution, refusals = checkout.resolve()
@@ -41,13 +42,16 @@ class Removal(Struct, frozen=True):
             raise RefusedError("main does not resolve; nothing was changed", "gitmesh check")
         if not can_read(resolution.formats, V0_4):
             raise RefusedError(f"removing a node needs the formats of gitmesh {V0_4}", "gitmesh upgrade")
-        if node.state == "revoked" and not node.retired:
+        if node.state == "revoked" and not (node.retired or is_lost):
             raise RefusedError(
-                f"{old} is revoked, so its data cannot be copied\nsee docs/how-to/disaster-recovery.md"
+                f"{old} is revoked, so its data cannot be copied, and its removal cannot be cancelled",
+                lost_node_command(old, to or node.successor),
             )
+        if node.retired and is_lost:
+            raise RefusedError(f"{old} is retired, and has no services", f"gitmesh node revoke {old}")
         if to == old:
             raise UsageError("--to must name another node")
-        if to and node.successor not in (None, to):
+        if to and node.successor not in (None, to) and not is_lost:
             raise RefusedError(
                 f"{old} is already moving to {node.successor}", f"gitmesh node remove {old} --cancel"
             )
@@ -136,16 +140,21 @@ class Removal(Struct, frozen=True):
         return self.at(f"{git_output(self.checkout.folder, *search, '--', self._file.path)}^")
 
     def with_services_moved(self) -> Checkout:
-        pins = {key: self.target_of(server) for key, server in self.databases.items()}
-        after = _move(_pin(self.checkout, pins), self.services, self.new)
+        after = move_services(self.with_databases_moved(), self.services, self.new)
         if CONTROLLER in self.roles and (holder := find_holder(after, CONTROLLER)) and holder.fresh:
             draft, _ = open_assignment(after, holder.id)
             draft.drop(["fresh"])  # it applies once, and the controller's move sets it again
             after = draft.after()
-        return after.with_files({self._file.path: self._file.put({"successor": self.new}).blob})
+        return Removal(after, self.old, self.new).with_successor()
+
+    def with_databases_moved(self) -> Checkout:
+        return _pin(self.checkout, {key: self.target_of(server) for key, server in self.databases.items()})
+
+    def with_successor(self) -> Checkout:
+        return self.checkout.with_files({self._file.path: self._file.put({"successor": self.new}).blob})
 
     def with_services_returned(self) -> Checkout:
-        after = _move(_pin(self.checkout, self.moved_databases), self.arrived, self.old)
+        after = move_services(_pin(self.checkout, self.moved_databases), self.arrived, self.old)
         return after.with_files({self._file.path: self._file.drop("successor").blob})
 
     def with_seats_moved(self) -> Checkout:
@@ -186,6 +195,6 @@ def _pin(checkout: Checkout, providers: Mapping[tuple[str, str], str]) -> Checko
     return checkout
 
 
-def _move(checkout: Checkout, ids: Collection[str], node: str) -> Checkout:
+def move_services(checkout: Checkout, ids: Collection[str], node: str) -> Checkout:
     changes = rename_in_files(checkout, {id_: f"{module_of(id_)}@{node}" for id_ in ids})
     return checkout.with_files(MeshEdit(checkout, changes).final_changes())

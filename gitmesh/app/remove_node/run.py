@@ -36,7 +36,6 @@ from gitmesh.app.remove_node.role_move import RoleMove
 from gitmesh.app.remove_node.waits import RemovalWaits, abandon_commands
 from gitmesh.app.roles.old_nodes import reconnect_script
 from gitmesh.app.roles.seats import GIT, find_holder
-from gitmesh.app.waiting.await_deployment import Outcome
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.trust.succession import PENDING_ROOT_PATH
@@ -95,7 +94,7 @@ class NodeRemoval(Struct, kw_only=True):
                 self.notes.append(f"if you have changed DNS records, point them to {self.old} again")
             self._publish(RemovalCommit.CANCELLATION, _write_returned_services)
         self.waits.running(self._read().services)  # a lost successor never confirms the end of a transfer
-        self._settle()
+        self.notes += self.waits.settle()
 
     def _check_start(self) -> None:
         removal = self._read()
@@ -221,13 +220,7 @@ class NodeRemoval(Struct, kw_only=True):
                 OldMachine(removal).manual_uninstall,
             ) from None
         self._announce("Wait for the secrets to rotate.")
-        self._settle()
-
-    def _settle(self) -> None:
-        result = self.waits.settled()
-        self.notes += result.caveats
-        if result.outcome is not Outcome.HEALTHY:
-            self.notes.append("the mesh is not healthy yet: gitmesh status")
+        self.notes += self.waits.settle()
 
     @property
     def _commits(self) -> StageCommits:

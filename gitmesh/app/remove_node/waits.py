@@ -14,15 +14,17 @@ from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import SshError
 from gitmesh.app.remote.waker import START_DEPLOY
 from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
-from gitmesh.app.status.mesh_status import status_reader
+from gitmesh.app.status.mesh_status import fetch_exposed_secrets, status_reader
 from gitmesh.app.waiting.await_deployment import Outcome, WaitResult, await_deployment
 from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.waiting.sync_rounds import Goal, Round
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.ids import assignment_of, node_of
+from gitmesh.report.causes import Cause
+from gitmesh.report.overview import describe_cause
 from gitmesh.trust.documents import MOVED_REF
 
 _PATIENCE_SECONDS = 150
@@ -37,6 +39,7 @@ class RemovalWaits(Struct, frozen=True):
     folder: Path
     minutes: int
     on_waiting: Callable[[str], None]
+    guide: str = "docs/how-to/replace-server.md#if-something-fails"
 
     def require_approval(self) -> None:
         if OperatorClone(self.folder).git("ls-remote", "origin", MOVED_REF):
@@ -91,9 +94,52 @@ class RemovalWaits(Struct, frozen=True):
             self._reach(Goal(nodes, remaining, patience=_PATIENCE_SECONDS, needs_reports=True)).last
         )
 
-    def settled(self) -> WaitResult:
-        """Wait as `gitmesh sync` does, and return the result even if something has failed."""
-        return await_deployment(open_mesh(self.folder, "HEAD"), Goal(), self.minutes, self.on_waiting)
+    def logins_ended(self, main: Checkout, old: str) -> None:
+        """Wait until the other nodes' servers have ended the logins and sessions of the revoked node."""
+        mesh, resolution = main.mesh, main.resolve()[0]
+        servers = {}
+        for id_, secret in resolution.secrets.items():
+            server = mesh.assignments.get(secret.applier or "")
+            is_serving = server and mesh.nodes[server.node].is_member and not server.stopped
+            if server and is_serving and node_of(secret.assignment) == old:
+                servers[id_] = server.id
+        needed = {*servers.values(), resolution.holders["mesh-vault"]}
+        subjects = {*needed, *map(node_of, needed)}
+
+        def remaining(_: Round) -> list[str]:
+            exposed = sorted(servers.keys() & fetch_exposed_secrets(main, resolution))
+            return [f"{servers[id_]} has not ended the old login of {id_} yet" for id_ in exposed]
+
+        def is_unrelated(cause: Cause) -> bool:
+            return cause.condition.subject not in subjects or cause.condition.on == old
+
+        self._reach(Goal(needed, remaining, is_unrelated, patience=_PATIENCE_SECONDS, needs_reports=True))
+
+    def restored(self, ids: Collection[str]) -> dict[str, str]:
+        """Wait until none of the services makes progress any more. Describe each one that does not run."""
+
+        def down(round_: Round) -> list[str]:
+            return [id_ for id_ in sorted(ids) if not is_running(round_.status, [id_])]
+
+        def remaining(round_: Round) -> list[str]:
+            # A new server finds that a database is missing only when it sets the new login.
+            rotating = (each.subject for each in round_.status.conditions if each.reason is Reason.ROTATING)
+            pending = {*down(round_), *map(assignment_of, rotating)}.intersection(ids)
+            return [f"{id_} is not ready yet" for id_ in sorted(pending)]
+
+        def is_rotation(cause: Cause) -> bool:
+            return cause.condition.reason is Reason.CREDENTIAL_EXPOSED
+
+        last = self._reach(Goal(ids, remaining, is_rotation, patience=_PATIENCE_SECONDS), may_fail=True).last
+        causes = {id_: describe_cause(each) for each in reversed(last.causes) for id_ in each.concerns}
+        return {id_: causes.get(id_, f"{id_} is not running") for id_ in down(last)}
+
+    def settle(self) -> list[str]:
+        """Wait as `gitmesh sync` does. Return notes instead of failing."""
+        result = await_deployment(open_mesh(self.folder, "HEAD"), Goal(), self.minutes, self.on_waiting)
+        if result.outcome is Outcome.HEALTHY:
+            return result.caveats
+        return [*result.caveats, "the mesh is not healthy yet: gitmesh status"]
 
     def _has_transfers(self, node: str | None) -> bool:
         transfers = open_mesh(self.folder, "HEAD").fetched().record.transfers
@@ -121,13 +167,13 @@ class RemovalWaits(Struct, frozen=True):
             ]
         return []
 
-    def _reach(self, goal: Goal) -> WaitResult:
+    def _reach(self, goal: Goal, *, may_fail: bool = False) -> WaitResult:
         result = await_deployment(open_mesh(self.folder, "HEAD"), goal, self.minutes, self.on_waiting)
         if result.outcome is Outcome.AWAITS_APPROVAL:
             raise OperatorNeededError(RemovalState.AWAITS_APPROVAL, _APPROVE)
-        if result.outcome is not Outcome.HEALTHY:
+        if result.outcome is not Outcome.HEALTHY and not (may_fail and result.outcome is Outcome.FAILED):
             state = "is still in progress" if result.outcome is Outcome.TIMED_OUT else "is stuck"
-            advice = "repeat the command to continue, or see docs/how-to/replace-server.md#if-something-fails"
+            advice = f"repeat the command to continue, or see {self.guide}"
             raise CommandError(f"the removal {state}\n\n{result.describe(self.folder)}\n\n{advice}")
         return result
 

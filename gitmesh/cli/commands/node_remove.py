@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.cli import completers
@@ -23,7 +24,8 @@ from gitmesh.cli.trust_options import root_signing
 from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
-    from gitmesh.app.remove_node.plan import RemovalPreview
+    from gitmesh.app.remove_node.plan import DataLoss, RemovalPreview
+    from gitmesh.core.model.backup import Point
 
 _KEY_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 _EXIT_WAITING = 75
@@ -35,6 +37,12 @@ _EXIT_WAITING = 75
 )
 @click.argument("old", shell_complete=completers.nodes)
 @click.option("--to", metavar="NODE", shell_complete=completers.nodes, help="The node that takes over.")
+@click.option("--lost", is_flag=True, help="OLD is dead: revoke it, and restore its services from backups.")
+@click.option(
+    "--allow-fallback/--no-fallback",
+    default=None,
+    help="With --lost, accept or skip restore points that may be inconsistent. Default: ask.",
+)
 @click.option("--dry-run", is_flag=True, help="List the data, interruptions, DNS changes and conflicts.")
 @click.option(
     "--key",
@@ -55,6 +63,9 @@ _EXIT_WAITING = 75
 @format_option
 def remove_node(
     old: str,
+    to: str | None,
+    lost: bool,
+    allow_fallback: bool | None,
     dry_run: bool,
     keys: tuple[Path, ...],
     cancel: bool,
@@ -70,45 +81,61 @@ def remove_node(
     controller and the vault, rotates secrets and uninstalls OLD, which keeps its data.
     An empty node needs no --to.
 
+    With --lost, shows how much data each application loses. Then revokes OLD, ends its logins, rotates its
+    secrets, and restores its services on the new node. For a node with roles, use `gitmesh recover`.
+
     Exits with 75 if it needs a merge, an approval or a DNS change. Services keep running. Run the
     command again to continue, also after an interruption.
     """
     from gitmesh.app.publish.commit_check import CommitRefusedError
     from gitmesh.app.remove_node.commits import OperatorNeededError, RemovalState
+    from gitmesh.app.remove_node.lost_run import LOST_NODE_GUIDE, LostNodeRemoval
     from gitmesh.app.remove_node.run import NodeRemoval
     from gitmesh.app.remove_node.waits import RemovalWaits
     from gitmesh.app.workspace.checkout import open_settings
     from gitmesh.app.workspace.operator_clone import OperatorClone
+    from gitmesh.cli.output.fallback_consent import ask_for_fallback
     from gitmesh.cli.output.refusals import exit_refused
     from gitmesh.host.node.memory import protect_process_memory
 
     def review(preview: RemovalPreview) -> None:
         if preview.conflicts:
             raise RefusedError("\n".join([f"{old} cannot be removed yet:", *preview.conflicts]))
-        click.echo("\n".join(map(safe, _describe(old, preview))))
+        click.echo("\n".join(map(safe, _describe(old, preview, lost))))
         if not (yes or confirm(f"Remove {old}?", UsageError("pass --yes to confirm"))):
             raise CommandError("nothing was changed")
+
+    def consent(id_: str, point: Point, consistent: Point | None) -> bool:
+        if allow_fallback is not None or dry_run:
+            return allow_fallback is not False
+        options = "pass --allow-fallback or --no-fallback"
+        return ask_for_fallback(id_, point, consistent, options=options, yes=yes)
 
     protect_process_memory()
     state, preview, waiting = RemovalState.REMOVED, None, None
     with report_errors_as(form):
         if dry_run and cancel:
             raise UsageError("--dry-run and --cancel cannot be combined")
+        if lost and cancel:
+            raise UsageError("--lost and --cancel cannot be combined, because a revocation is permanent")
+        if allow_fallback is not None and not lost:
+            raise UsageError("--allow-fallback and --no-fallback need --lost")
         folder = open_settings(repo).folder.resolve()
-        removal = NodeRemoval(
-            clone=OperatorClone(folder),
-            old=old,
-            signing=root_signing(keys, yes, form),
-            waits=RemovalWaits(folder, wait, lambda why: click.echo(safe(f"waiting: {why}"))),
-            review=review,
-            on_step=print_step,
-            **settings,
+        waits = RemovalWaits(folder, wait, lambda why: click.echo(safe(f"waiting: {why}")))
+        if lost:
+            waits = replace(waits, guide=LOST_NODE_GUIDE)
+        shared: dict[str, Any] = {"clone": OperatorClone(folder), "old": old, "to": to, "waits": waits}
+        shared |= {"review": review, "on_step": print_step}
+        removal = (
+            LostNodeRemoval(consent=consent, **shared)
+            if lost
+            else NodeRemoval(signing=root_signing(keys, yes, form), **shared, **settings)
         )
         try:
             with redirect_stdout(sys.stderr) if form == "json" else nullcontext():
                 if dry_run:
                     state, preview = RemovalState.PLANNED, removal.preview()
-                elif cancel:
+                elif cancel and isinstance(removal, NodeRemoval):
                     state = RemovalState.CANCELLED
                     removal.cancel()
                 else:
@@ -117,9 +144,11 @@ def remove_node(
             state, waiting = needed.state, needed
         except CommitRefusedError as error:
             exit_refused(error.checked.refusals, error.checked.checkout.files, form, "nothing was pushed")
-        except BaseException:
+        except BaseException as error:
             for note in removal.notes:  # the next run does not repeat those of a completed stage
                 click.echo(safe(note), err=True)
+            if isinstance(error, KeyboardInterrupt) and not dry_run:
+                click.echo("\n".join(_after_interruption(old, to, lost=lost, cancel=cancel)), err=True)
             raise
 
     steps = [*removal.notes, *([*waiting.steps, "then run this command again"] if waiting else [])]
@@ -128,9 +157,9 @@ def remove_node(
         document = {"v": 1, "result": state, "plan": to_builtins(preview), "pull_request": url, "next": steps}
         click.echo(json.dumps(document))
     elif preview:
-        click.echo("\n".join(map(safe, _describe(old, preview))))
+        click.echo("\n".join(map(safe, _describe(old, preview, lost))))
     else:
-        heading = f"{old} stays in the mesh." if cancel else f"{old} is retired."
+        heading = f"{old} stays in the mesh." if cancel else f"{old} is {'revoked' if lost else 'retired'}."
         click.echo("\n  ".join([f"\n{'To continue:' if waiting else heading}", *map(safe, steps)]))
     if waiting:
         sys.exit(_EXIT_WAITING)
@@ -138,17 +167,44 @@ def remove_node(
         sys.exit(RefusedError.exit_code)
 
 
-def _describe(old: str, preview: RemovalPreview) -> Iterator[str]:
+def _after_interruption(old: str, to: str | None, *, lost: bool, cancel: bool) -> Iterator[str]:
+    options = ["--cancel"] if cancel else [f"--to {to}"] * bool(to) + ["--lost"] * lost
+    yield "\nthe nodes continue with what is already pushed, and may stop and restart services"
+    yield f"  to continue: {' '.join(['gitmesh node remove', old, *options])}  # with your other options"
+    if not (lost or cancel):
+        yield f"  to cancel:   gitmesh node remove {old} --cancel"
+
+
+def _describe_loss(loss: DataLoss) -> str:
+    from gitmesh.report.status import format_age
+    from gitmesh.report.wording import in_utc
+
+    effects = {
+        f"returns to {in_utc(loss.time)}, and loses the last {format_age(loss.age)} of writes": loss.point,
+        "uses a fallback point": loss.fallback,
+        f"starts with empty {', '.join(loss.empty)}": loss.empty,
+        f"has NO BACKUP of {', '.join(loss.missing)}, and waits for your own copy or --fresh": loss.missing,
+    }
+    return f"{loss.assignment} {'; '.join(text for text, applies in effects.items() if applies)}"
+
+
+def _describe(old: str, preview: RemovalPreview, lost: bool) -> Iterator[str]:
     sections = {
         "Public changes": preview.public,
         "Services and roles that move": [*preview.services, *preview.roles],
         "Data": [f"{each.name}: {each.size / 10**6:,.1f} MB in {each.source}" for each in preview.data],
-        "Not copied": preview.left_behind,
+        "Lost data": list(map(_describe_loss, preview.losses)),
+        "Not restored" if lost else "Not copied": preview.left_behind,
+        "Services that stay down": preview.skipped,
+        "Credentials that gitmesh cannot rotate": preview.credentials,
         "Interruptions": preview.interruptions,
         "Warnings": preview.warnings,
         "Conflicts": preview.conflicts,
     }
-    yield f"{old} will be retired, and its data stays on its disk."
+    if lost:
+        yield f"{old} will be revoked permanently, and its secrets will be rotated."
+    else:
+        yield f"{old} will be retired, and its data stays on its disk."
     for heading, lines in sections.items():
         if lines:
             yield from ("", f"{heading}:", *(f"  {line}" for line in lines))

@@ -138,12 +138,18 @@ class Attempt:
         return self.gitmesh("node add thebes --address 10.7.0.99 --on . --yes")
 
     def node_remove(self):
-        waits = Mock(settled=lambda: Mock(caveats=[]))
+        waits = Mock(settle=list)
         self.patch("gitmesh.app.remove_node.waits.RemovalWaits", lambda *_: waits)
         self.patch("gitmesh.app.remove_node.run.preview_removal", Mock())
         self.patch("gitmesh.app.remove_node.run.NodeRemoval._move_services", Mock())
         self.patch("gitmesh.app.remove_node.run.OldMachine", Mock(return_value=Mock(needs_tunnel=False)))
         return self.gitmesh("node remove sparta --yes")
+
+    def node_remove_lost(self):
+        self.patch("gitmesh.app.remove_node.lost_preview.is_gone", lambda *_: True)
+        self.patch("gitmesh.app.remove_node.lost_preview.target_conflicts", lambda *_: ())
+        self.patch("gitmesh.app.remove_node.lost_run.LostNodeRemoval._await_services", Mock())
+        return self.gitmesh("node remove sparta --to delphi --lost --yes")
 
     def recover(self):
         """Replace the controller's key and revoke sparta, as a takeover by the vault's node does."""
@@ -192,6 +198,7 @@ COMMANDS = [
     PublishingCommand("forge_setup", "mesh.yaml", 75),
     PublishingCommand("node_add", "nodes/thebes.yaml", 0, resumes_commits=False),
     PublishingCommand("node_remove", "nodes/sparta.yaml", 75),
+    PublishingCommand("node_remove_lost", "nodes/sparta.yaml", 75, resumes_commits=False),
     PublishingCommand("recover", "nodes/sparta.yaml", 1),
     PublishingCommand("start", "mesh.yaml", 1, resumes_commits=False),
 ]

@@ -233,7 +233,7 @@ def test_node_behind_wireguard_is_uninstalled_or_the_command_fails(
 
     monkeypatch.setattr(ShellStep, "run", run_through_tunnel)
     monkeypatch.setattr(old_machine.OldMachine, "needs_tunnel", True)
-    removing = replace(command(world), old="athens", waits=Mock(settled=lambda: Mock(caveats=[])))
+    removing = replace(command(world), old="athens", waits=Mock(settle=list))
     if is_online:
         removing.run()
     else:
@@ -362,7 +362,7 @@ def test_edits_made_during_a_wait_are_neither_pushed_nor_deleted(world, monkeypa
     monkeypatch.setattr(run, "OldMachine", Mock(return_value=Mock(needs_tunnel=False)))
     monkeypatch.setattr(run, "preview_removal", Mock())
     before = git(world.bare, "rev-parse", "main")
-    replace(command(world), old="athens", waits=Mock(running=edit, settled=lambda: Mock(caveats=[]))).run()
+    replace(command(world), old="athens", waits=Mock(running=edit, settle=list)).run()
     edited = OperatorClone(world.mesh).uncommitted()
     assert edited == {"mesh.yaml", "modules/draft/module.yaml", "assignments/sparta/draft.yaml"}
     assert git(world.bare, "diff", "--name-only", before, "main") == "nodes/athens.yaml"

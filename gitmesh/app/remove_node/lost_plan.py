@@ -1,0 +1,145 @@
+"""Plan the two commits that remove a lost node, and check that both resolve.
+
+The first commit revokes the node and requests the restores, which stay pending while their data is on a
+revoked node. It therefore records the points that the operator confirmed. The second one moves the services.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.checks.unused_settings import read_spreads
+from gitmesh.app.edits.allowances import allow_drop, clear_spent_allowances
+from gitmesh.app.edits.lost_data import LostService, clear_confirmations, plan_lost_services, restore_services
+from gitmesh.app.edits.request_edits import rename_in_requests
+from gitmesh.app.edits.save_edits import edit_errors
+from gitmesh.app.nodes.lifecycle import revoke_node
+from gitmesh.app.remove_node.removal import Removal, move_services
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.data.receipts import pending_restore
+from gitmesh.core.model.backup import Point
+from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.mesh import RestoreRequest
+from gitmesh.core.model.refusal import Code, Refusal
+from gitmesh.repo.yaml.edit import put
+
+PointChooser = Callable[[str], Point | None]
+"""A function that returns the point to which an assignment returns, if it has one."""
+_NEEDS_ALLOWANCE = {Code.DROP_UNSAID, Code.PROVIDER_IN_USE}
+
+
+class LossPlan(Struct, frozen=True):
+    """The mesh `before` the removal of a lost node, and after each commit. Each has its parent's record."""
+
+    before: Checkout
+    revoked: Checkout
+    restored: Checkout
+    services: Sequence[LostService]
+    skipped: Mapping[str, str]
+    """Why each of these assignments is neither moved nor restored."""
+
+    @property
+    def refusals(self) -> Sequence[Refusal]:
+        return self.revoked.resolve()[1] or self.restored.resolve()[1]
+
+
+def plan_loss(removal: Removal, choose_point: PointChooser) -> LossPlan:
+    """Return what remains to be done, without the services that would be refused. Raises `CommandError`."""
+    before = as_deployed(removal.checkout)
+    revoked = before.with_files(revoke_node(before, removal.old).changes)
+    revoked = replace(removal, checkout=revoked).with_successor()
+    services = _affected_services(replace(removal, checkout=as_deployed(revoked)), choose_point)
+    ending = {*removal.merged, *(each.id for each in removal.assignments if each.spread)}
+    skipped = {
+        each.id: f"{removal.target_of(each.id)} already exists; repeat the command with another --to"
+        for each in services
+        if each.stranded and each.id not in ending
+    }
+    while True:
+        chosen = [each for each in services if not each.stranded and each.id not in skipped]
+        requested = _with_restore_requests(revoked, chosen)
+        restored = _with_services_restored(replace(removal, checkout=as_deployed(requested)), chosen)
+        plan = LossPlan(before, requested, restored, chosen, skipped)
+        if not (refused := _refused_services(plan)):
+            return plan
+        skipped = skipped | refused
+
+
+def as_deployed(checkout: Checkout) -> Checkout:
+    """Return the checkout with the record that its deployment publishes."""
+    return replace(checkout, record=checkout.resolve()[0].record)
+
+
+def describe_refusal(refusal: Refusal) -> str:
+    fixes = (f"{fix.text}: {fix.command}" if fix.command else fix.text for fix in refusal.answers)
+    return "; ".join([refusal.message, *fixes])
+
+
+def _affected_services(removal: Removal, choose_point: PointChooser) -> list[LostService]:
+    """Return the services that lost their node or data. A pending restore request stays as it is."""
+    checkout = removal.checkout
+    pending = {
+        id_: request
+        for id_, each in checkout.mesh.assignments.items()
+        if (request := pending_restore(checkout.record, each)) and not request.from_
+    }
+
+    def point_of(id_: str) -> Point | None:
+        return _requested_point(pending[id_]) if id_ in pending else choose_point(id_)
+
+    services = []
+    for each in plan_lost_services(checkout, removal.new, [removal.old], point_of, is_intact=True):
+        request = pending.get(each.id)
+        services.append(replace(each, request=request.request, parts=request.only) if request else each)
+    return services
+
+
+def _requested_point(request: RestoreRequest) -> Point:
+    taken = 0
+    with suppress(ValueError):  # the time is only a comment
+        taken = int(datetime.fromisoformat(request.taken).timestamp())
+    return Point(generation=request.generation, time=taken, id=request.point)
+
+
+def _with_restore_requests(checkout: Checkout, services: Sequence[LostService]) -> Checkout:
+    after = checkout.with_files(clear_confirmations(checkout, services))
+    in_place = [replace(each, target=each.id, fresh=()) for each in services]
+    return after.with_files(restore_services(after, in_place))
+
+
+def _with_services_restored(removal: Removal, services: Sequence[LostService]) -> Checkout:
+    """Return the mesh with the `services` on the new node, and without the old node's other servers."""
+    before = removal.checkout
+    after = replace(removal, checkout=_without_spreads(removal)).with_databases_moved()
+    after = move_services(after, [each.id for each in services if each.target != each.id], removal.new)
+    after = after.with_files(restore_services(after, services))
+    after = replace(removal, checkout=after).without_unused_servers()
+    if after.mesh.assignments.keys() != before.mesh.assignments.keys():
+        after = after.with_files(clear_spent_allowances(after))
+    if any(each.code in _NEEDS_ALLOWANCE for each in after.resolve()[1]):
+        after = after.with_files(allow_drop(after, removal.old))
+    return after
+
+
+def _without_spreads(removal: Removal) -> Checkout:
+    """Return the mesh with the old node excluded from its spreads, which a revocation does not end."""
+    after, spreads = removal.checkout, read_spreads(removal.checkout)
+    for each in removal.assignments:
+        if each.spread:
+            path = each.at.file
+            with edit_errors(path):
+                blob = put(after.files[path], ["except"], [*spreads[path].get("except", ()), removal.old])
+            after = after.with_files({path: blob, **rename_in_requests(after, {each.id: None})})
+    return after
+
+
+def _refused_services(plan: LossPlan) -> dict[str, str]:
+    """Return the planned services that refusals name, each with a reason."""
+    ids = {name: each.id for each in plan.services for name in (each.id, each.target)}
+    subjects = ((assignment_of(each.subject), each) for each in plan.refusals)
+    return {ids[subject]: describe_refusal(each) for subject, each in subjects if subject in ids}

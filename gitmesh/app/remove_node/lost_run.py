@@ -1,0 +1,184 @@
+"""The stages of `gitmesh node remove --lost`. Each finds its work in main, so a rerun resumes.
+
+The old machine may only be cut off. Its services therefore move once their logins and sessions have ended.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Collection, Iterator
+from functools import cached_property
+
+from msgspec import Struct
+
+from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.deploy_keys import update_node_keys
+from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
+from gitmesh.app.remove_node.commits import RemovalCommit, StageCommits, write_mesh
+from gitmesh.app.remove_node.lost_plan import LossPlan, as_deployed, describe_refusal, plan_loss
+from gitmesh.app.remove_node.lost_preview import manual_rotations, preview_loss
+from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
+from gitmesh.app.remove_node.removal import Removal
+from gitmesh.app.remove_node.waits import RemovalWaits
+from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports
+from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.backup import Point
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.transfer import Storage
+from gitmesh.core.resolve.backups import dumped_requirements
+from gitmesh.report.safe import safe
+
+_RECOVERY_GUIDE = "docs/how-to/disaster-recovery.md"
+LOST_NODE_GUIDE = f"{_RECOVERY_GUIDE}#remove-a-lost-node"
+
+
+class LostNodeRemoval(Struct, kw_only=True, dict=True):
+    """One run in `clone`. Methods raise `CommandError`, `RepoError` and `OperatorNeededError`.
+
+    `review` receives the preview before the first change, and raises to prevent it.
+    """
+
+    clone: OperatorClone
+    old: str
+    to: str | None
+    consent: FallbackConsent
+    waits: RemovalWaits
+    review: Callable[[RemovalPreview], None]
+    on_step: StepCallback
+    notes: list[str] = []
+    """What the operator should know or do afterwards."""
+    _points: dict[str, Point | None] = {}
+
+    def preview(self) -> RemovalPreview:
+        removal = self._removal(self._check_is_ordinary())
+        return preview_loss(removal, self._plan(removal), self._published)
+
+    def run(self) -> None:
+        self._check_is_ordinary()
+        self._revoke()
+        plan = self._move_services()
+        self._await_services(plan)
+
+    def _check_is_ordinary(self) -> Checkout:
+        """Return the clone's last commit. Origin is not contacted, because the node may have hosted it."""
+        checkout = open_mesh(self.clone.folder, "HEAD")
+        require_node(checkout.mesh, self.old)
+        _refuse_roles(Removal(checkout, self.old, ""))
+        return checkout
+
+    def _revoke(self) -> None:
+        removal = self._read()
+        plan = self._plan(removal)
+        if plan.revoked.files != plan.before.files:
+            if not self._commits.find_proposal(RemovalCommit.REVOCATION):
+                self.review(preview_loss(removal, plan, self._published))
+            self._announce(f"Revoke {self.old}, and rotate its secrets.")
+            self._publish(RemovalCommit.REVOCATION, lambda plan: plan.revoked)
+        self.notes += update_node_keys(self.clone.folder, self.old, revoke=True)
+
+    def _move_services(self) -> LossPlan:
+        removal = self._read()
+        plan = self._plan(removal)
+        if plan.restored.files != plan.before.files:
+            self._announce(f"Wait until the logins and connections of {self.old} have ended.")
+            self.waits.logins_ended(removal.checkout, self.old)
+            self._announce(f"Start the services on {removal.new}, and restore their data.")
+            self._publish(RemovalCommit.RESTORATION, lambda plan: plan.restored)
+        return plan
+
+    def _await_services(self, plan: LossPlan) -> None:
+        """Wait for every service that can run, and only then fail for the others."""
+        removal = self._read()
+        self.notes += [*dns_changes(removal), *manual_rotations(removal)]
+        self.notes.append(f"keep {self.old} off, because it would start its services again")
+        self.waits.deployed()
+        main = as_deployed(removal.checkout)
+        blocked = dict(_blocked_services(main, self.old))
+        blocked |= {id_: f"{id_}: {why}" for id_, why in plan.skipped.items()}
+        blocked |= self.waits.restored({*_affected_services(main, removal.arrived)} - blocked.keys())
+        if blocked:
+            lines = (safe(f"  {text}") for _, text in sorted(blocked.items()))
+            heading = f"{self.old} is revoked, but these services need your attention:"
+            raise CommandError("\n".join([heading, *lines]), "gitmesh status")
+        self._announce("Wait for the secrets to rotate.")
+        self.notes += self.waits.settle()
+
+    def _plan(self, removal: Removal) -> LossPlan:
+        return plan_loss(removal, lambda id_: self._point_of(removal.checkout, id_))
+
+    def _point_of(self, checkout: Checkout, id_: str) -> Point | None:
+        """Return the newest reported point. It is chosen once, so that the operator is asked once."""
+        if id_ not in self._points:
+            report = self._published.last_report(node_of(id_))
+            saved = report.backups.sets.get(id_) if report and report.backups else None
+            newest_first = iter(sorted(saved.points if saved else (), reverse=True))
+            self._points[id_] = choose_point(checkout, id_, newest_first, self.consent)
+        return self._points[id_]
+
+    @cached_property
+    def _published(self) -> PublishedMesh:
+        return fetch_with_reports(self.clone.folder, None)
+
+    @property
+    def _commits(self) -> StageCommits:
+        return StageCommits(self.clone, self.old)
+
+    def _read(self) -> Removal:
+        return self._removal(open_mesh(self.clone.folder, self._commits.update().commit))
+
+    def _removal(self, checkout: Checkout) -> Removal:
+        removal = Removal.of(checkout.fetched(), self.old, self.to, is_lost=True)
+        _refuse_roles(removal)
+        if not removal.new:
+            raise UsageError("--lost needs --to", f"gitmesh node remove {self.old} --to NODE --lost")
+        return removal
+
+    def _publish(self, kind: RemovalCommit, result: Callable[[LossPlan], Checkout]) -> None:
+        def write(main: Checkout) -> None:
+            plan = self._plan(self._removal(main))  # a teammate may have pushed since the review
+            for each in plan.refusals:
+                raise RefusedError(f"{each.subject}: {describe_refusal(each)}")
+            write_mesh(main, result(plan))
+
+        self._commits.publish(kind, write)
+
+    def _announce(self, purpose: str) -> None:
+        self.on_step(ShellStep(self.clone.folder, "", purpose=purpose))
+
+
+def _refuse_roles(removal: Removal) -> None:
+    if not removal.roles:
+        return
+    backup = removal.checkout.mesh.backup
+    problem = f"{removal.old} holds {', '.join(removal.roles)}, so the mesh must be recovered"
+    keys = "--key ROOT_KEY --recovery-key RECOVERY_KEY"
+    recover = (
+        f"gitmesh recover {shlex.quote(backup.url)} HOST --lost {removal.old} {keys}" if backup else None
+    )
+    raise RefusedError(f"{problem}\nsee {_RECOVERY_GUIDE}", recover)
+
+
+def _affected_services(main: Checkout, arrived: Collection[str]) -> Iterator[str]:
+    """Yield the services that have moved or lost data, except previews, whose images may never start."""
+    mesh, record = main.mesh, main.record
+    for id_, entry in record.assignments.items():
+        servers = (entry.providers[name] for name in dumped_requirements(mesh, record, id_))
+        is_restored = any(each.spec.has_source(Storage.POINT) for each in record.transfers_of(entry.as_))
+        if (is_restored or any(each in arrived for each in (id_, *servers))) and not entry.disposable:
+            yield id_
+
+
+def _blocked_services(main: Checkout, old: str) -> Iterator[tuple[str, str]]:
+    """Yield the services that cannot run until the operator acts, each with the reason."""
+    for id_, entry in main.record.assignments.items():
+        moving = [name for name, each in entry.moving.items() if each.node == old]
+        moving += [name for name, provider in entry.data_at.items() if node_of(provider) == old]
+        if node_of(id_) == old:
+            yield id_, f"{id_} is still assigned to the lost node"
+        elif moving:
+            yield id_, f"{id_} waits for {', '.join(moving)}, which no restore point has replaced"
+        elif providers := sorted({each for each in entry.providers.values() if node_of(each) == old}):
+            yield id_, f"{id_} needs {', '.join(providers)}"

@@ -1,0 +1,122 @@
+"""What `gitmesh node remove --lost` refuses, and the messages that lead to it."""
+
+from __future__ import annotations
+
+import json
+import time
+from unittest.mock import Mock
+
+import pytest
+
+from gitmesh import __version__
+from gitmesh.app.remote.shell_steps import ShellStep
+from gitmesh.app.remote.ssh import HostDownError, LoginRejectedError
+from gitmesh.app.remove_node.waits import RemovalWaits
+from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
+from gitmesh.core.model.codec import decode
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.record import Record
+from gitmesh.report.missing_data import with_restore_advice
+from gitmesh.report.notices import problems_in
+from gitmesh.report.overview import Overview
+from gitmesh.report.status import MeshStatus, NodeStatus
+from tests.cli.commands.test_backup import URL, backup, deploy
+from tests.cli.mesh_setup import gitmesh
+from tests.world import World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G8")]
+LOST = "gitmesh node remove athens --to sparta --lost"
+
+
+@pytest.fixture
+def world(tmp_path):
+    world = World.begin(tmp_path, int(time.time()))
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
+    world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
+    world.commit_push()
+    assert not world.deploy().refusals
+    backup(world, "enable", URL, "--wait=0")
+    deploy(world)
+    return world
+
+
+def run(world, line):
+    result = gitmesh(*line.split()[1:], "--repo", world.mesh, "--format=json")
+    return result.exit_code, json.loads(result.stdout)
+
+
+def test_refusals_change_nothing(world, monkeypatch):
+    commit = git(world.bare, "rev-parse", "main")
+    monkeypatch.setattr(ShellStep, "run", Mock(return_value=""))  # every machine responds
+    for line, code in {
+        LOST: 3,
+        "gitmesh node remove delphi --to sparta --lost": 3,
+        "gitmesh node remove athens --lost": 2,
+        f"{LOST} --cancel": 2,
+        "gitmesh node remove athens --to sparta --allow-fallback": 2,
+    }.items():
+        assert run(world, f"{line} --yes")[0] == code, line
+
+    monkeypatch.setattr(ShellStep, "run", Mock(side_effect=LoginRejectedError("no login", "denied", "ssh")))
+    code, document = run(world, f"{LOST} --dry-run")
+    assert code == 0 and any("athens" in each for each in document["plan"]["warnings"])
+    assert [each["missing"] for each in document["plan"]["losses"]] == [["data", "config"]]
+    assert run(world, LOST)[0] == 2
+    assert git(world.bare, "rev-parse", "main") == commit and not git(world.mesh, "status", "--porcelain")
+
+
+def test_commands_point_to_the_lost_option(world, monkeypatch):
+    monkeypatch.setattr(ShellStep, "run", Mock(side_effect=HostDownError("no answer", "timed out", "ssh")))
+    assert run(world, "gitmesh node remove athens --to sparta --dry-run")[1]["error"]["command"] == LOST
+    assert run(world, "gitmesh what-if athens")[1]["move"] == [LOST.replace("sparta", "delphi")]
+    assert not any("--lost" in each for each in run(world, "gitmesh what-if delphi")[1]["move"])
+    assert LOST in gitmesh("move", "gitea", "sparta", "--repo", world.mesh).output
+
+    git(world.mesh, "stash", "-qu")
+    assert gitmesh("node", "revoke", "athens", "--repo", world.mesh).exit_code == 0
+    deploy(world)
+    command = LOST.replace("sparta", "NODE")
+    assert command in run(world, "gitmesh status")[1]["causes"][0]["text"]
+    assert run(world, "gitmesh restore gitea")[1]["error"]["command"] == command
+
+
+def test_interruption_and_status_name_the_next_commands(world, monkeypatch):
+    world.edit("nodes/athens.yaml", ["successor"], "sparta")
+    world.commit_push()
+    monkeypatch.setattr(RemovalWaits, "recorded", Mock(side_effect=KeyboardInterrupt))
+    interrupted = gitmesh("node", "remove", "athens", "--to=sparta", "--repo", world.mesh).stderr
+    for text in (interrupted, run(world, "gitmesh status")[1]["warning"]):
+        assert "gitmesh node remove athens --to sparta" in text
+        assert "gitmesh node remove athens --cancel" in text
+
+
+@pytest.mark.parametrize(
+    ("subject", "moving", "expected"),
+    [
+        ("app@a", {}, ["gitmesh restore app@a"]),
+        ("app@a", {"data": {"node": "b", "location": "/data"}}, None),
+        ("sql@a", {}, ["gitmesh assign sql@a --fresh data --sync", "gitmesh restore app@a"]),
+        ("new@a", {}, None),
+    ],
+)
+def test_alert_about_missing_data_starts_with_the_restore(subject, moving, expected):
+    database = {
+        "providers": {"db": "sql@a"},
+        "resources": {"db": {"as": "app", "contract": "postgres-database"}},
+    }
+    entries = {
+        "app@a": {"as": "app", "moving": moving, **database},
+        "sql@a": {"as": "sql", "places": {"data": "/data"}},
+        "new@a": {"as": "new"},
+    }
+    saved = BackupStatus(points=(Point(generation=1, time=1, id="12345678"),), due=2)
+    node = NodeStatus(
+        "a",
+        assignments=dict.fromkeys(entries, "failed"),
+        conditions=[Condition(subject, Reason.DATA_MISSING, "x" * 300, Severity.FAILED)],
+        backups=BackupReport({"app@a": saved, "sql@a": BackupStatus(), "new@a": BackupStatus(due=2)}),
+    )
+    status = with_restore_advice(MeshStatus("m", 1, "", [node]), decode(Record, {"assignments": entries}))
+    assert status.restores.get(subject) == expected
+    (alert,) = problems_in(Overview.of(status)).causes.values()
+    assert all(each in alert[:300] for each in expected or ())
