@@ -130,16 +130,22 @@ def remove_unused_images(root: RootDir, needed: Mapping[str, Collection[str]], n
     `needed` maps the images that must stay to their declared users.
     """
     pulled = _load_pulled_images(root)
+    # An image is recorded under the tag that pulled it, and another service may use it under another tag.
+    in_use: dict[str, set[str]] = {}
+    for name, declarers in needed.items():
+        in_use.setdefault(_without_tag(name), set()).update(declarers)
     # Sort first: records from 0.3.0 lack `unused`, so all of them get the same time below.
     newest_first = sorted(pulled, key=lambda name: (pulled[name].unused, -pulled[name].needed))
     for name, image in pulled.items():
-        if name in needed or not image.unused:
-            users = image.users.union(needed.get(name, ()))
-            pulled[name] = replace(image, needed=now, unused=name not in needed, users=users)
+        users = in_use.get(_without_tag(name))
+        if users is not None or not image.unused:
+            pulled[name] = replace(
+                image, needed=now, unused=users is None, users=image.users.union(users or ())
+            )
 
     counts = Counter[tuple[str, str]]()
     for name in newest_first:
-        if name in needed:
+        if not pulled[name].unused:
             continue
         repository = _without_tag(name).partition("@")[0]
         shares = [(repository, user) for user in pulled[name].users or ("",)]

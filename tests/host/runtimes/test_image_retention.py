@@ -25,7 +25,7 @@ def release(tmp_path, monkeypatch):
         return present
 
     present, specs = set(), {}
-    monkeypatch.setattr(images, "image_exists", present.__contains__)
+    monkeypatch.setattr(images, "image_exists", lambda image: image.replace(":tested@", "@") in present)
     monkeypatch.setattr(images, "download", lambda _root, name, *_, **__: present.add(name))
     monkeypatch.setattr(images, "run", lambda *command: present.remove(command[-1]))
     with RootDir(tmp_path) as root:
@@ -62,6 +62,15 @@ def test_other_users_of_a_repository_keep_the_previous_image(release, other):
     for number in range(2, 12):
         present = release(version(number), number, other)
     assert present == set(map(version, (0, 1, *range(6, 12))))
+
+
+def test_an_image_promoted_from_a_preview_belongs_to_production(release):
+    release(version(0).replace("@", ":tested@"), 0, "shop-pr-1")
+    release(version(0), 1)
+    release(version(1), 2)
+    for number in range(3, 12):
+        present = release(version(number), number, "shop-pr-1")
+    assert version(0) in present
 
 
 def test_previews_share_one_limit(release):
