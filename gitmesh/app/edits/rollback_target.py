@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.edits.earlier_config import config_paths, service_differs, with_earlier_config
 from gitmesh.app.edits.rename_edits import rename_in_files
-from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.core.model.condition import Reason
@@ -24,6 +24,9 @@ from gitmesh.core.model.service_outcomes import (
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
 from gitmesh.report.status import MeshStatus
+
+ROLLBACK_TITLE, _TITLE_IN_0_4 = "Roll back ", "Rollback "
+"""These prefixes of commit subjects are stored data: they mark a rollback, and survive a squash merge."""
 
 
 class EarlierVersion(Struct, frozen=True):
@@ -55,6 +58,8 @@ class _DeployedConfig(Struct, frozen=True):
     version: EarlierVersion
     commits: Sequence[str]
     outcome: ConfigOutcome | None
+    is_rollback: bool
+    """Whether a commit of `gitmesh rollback` introduced these files."""
 
     @property
     def failure(self) -> Reason | None:
@@ -76,17 +81,22 @@ class _HistorySearch(Struct):
     older: _DeployedConfig | None = None
     returned_to: _DeployedConfig | None = None
     """A deployment of the working tree's configuration before all of `previous`, which was thus undone."""
+    is_rollback: bool = False
+    """Whether a rollback introduced the working tree's configuration, after `previous` and `failed`."""
 
     def add(self, config: _DeployedConfig) -> bool:
         """Take the next older configuration, and return whether the search is complete."""
         self.deployed = self.deployed or config
         if not service_differs(self.checkout, config.version.restored, self.service):
             self.current = self.current or config
-            if (self.previous or self.failed) and not self.current.failure:
+            if not (self.previous or self.failed):
+                self.is_rollback = config.is_rollback
+            elif not self.current.failure:
                 self.returned_to = config
                 return self.previous is None
         elif self.previous and self._are_equal(self.previous, config):
-            self.returned_to = None  # of two alternating configurations, the first one is the base
+            if self.previous.is_rollback:  # undoing that rollback with --to was an ordinary change
+                self.returned_to = None
         elif any(self._are_equal(each, config) for each in self.failed):
             pass  # the latest outcome counts
         elif config.failure:
@@ -117,9 +127,10 @@ def previous_target(checkout: Checkout, service: Assignment, status: MeshStatus 
     previous, deployed = search.previous, search.deployed
     doubts = ["origin could not be fetched, so later deployments may exist"] if checkout.fetch_failed else []
     if search.returned_to:
-        if deployed is search.current:
-            raise _already_rolled_back_error(service, search)
-        return RollbackTarget(EarlierVersion(search.returned_to.version.earlier, checkout), search.skipped)
+        if search.is_rollback or previous is None or deployed is not search.current:
+            unchanged = EarlierVersion(search.returned_to.version.earlier, checkout)
+            return RollbackTarget(unchanged, search.skipped, notes=[*doubts, *_repeat_notes(service, search)])
+        doubts.append("this configuration was already undone once; to go further back, pass --to COMMIT")
     assert previous is not None and deployed is not None
     if deployed is not search.current:
         effect = "only that change is undone" if deployed is previous else "is undone too"
@@ -168,17 +179,25 @@ def _deployed_configs(
     """Yield the service's deployed configurations, newest first. Always ends by raising CommandError."""
     outcomes = _outcomes_by_commit(checkout, service, status)
     commits = list(outcomes)
-    changes = set(distinct_versions(checkout.folder, commits, config_paths(checkout.mesh, service)))
+    paths = config_paths(checkout.mesh, service)
+    changes = set(distinct_versions(checkout.folder, commits, paths))
     starts = [index for index, commit in enumerate(commits) if commit in changes]
     for start, end in zip(starts, [*starts[1:], None], strict=False):
         alike = commits[start:end]
         outcome = next(filter(None, map(outcomes.get, alike)), None)
-        yield _DeployedConfig(_version_at(checkout, service, alike[0]), alike, outcome)
+        is_rollback = end is not None and _has_rollback(checkout, f"{commits[end]}..{alike[-1]}", paths)
+        yield _DeployedConfig(_version_at(checkout, service, alike[0]), alike, outcome, is_rollback)
     if checkout.resolve()[1]:
         raise RefusedError("the mesh has problems that this rollback cannot fix", "gitmesh check")
     if git_output(checkout.folder, "rev-parse", "--is-shallow-repository") == "true":
         raise CommandError("this shallow clone lacks the earlier deployments", "git fetch --unshallow")
     raise _no_earlier_error(service)
+
+
+def _has_rollback(checkout: Checkout, commits: str, paths: Sequence[str]) -> bool:
+    """Return whether a rollback changed `paths` in the range `commits`, also through a merge."""
+    titles = git_output(checkout.folder, "log", "--format=%s", commits, "--", *paths) or ""
+    return any(each.startswith((ROLLBACK_TITLE, _TITLE_IN_0_4)) for each in titles.splitlines())
 
 
 def _outcomes_by_commit(
@@ -209,16 +228,15 @@ def _reported_outcomes(
     return [ConfigOutcome(each, each, ConfigResult.FAILED, status.now, reason) for each in numbers if reason]
 
 
-def _already_rolled_back_error(service: Assignment, search: _HistorySearch) -> UsageError:
+def _repeat_notes(service: Assignment, search: _HistorySearch) -> list[str]:
     undone = search.previous or search.failed[0]
     further = (
         _command_for(service, search.older) if search.older else f"gitmesh rollback {service.id} --to COMMIT"
     )
-    return UsageError(
-        f"{service.id} has already returned to an earlier configuration; nothing was written\n"
-        f"to deploy the configuration that was undone, run: {_command_for(service, undone)}\n"
-        f"to go further back, run: {further}"
-    )
+    return [
+        f"{service.id} is already rolled back; to go further back, run: {further}",
+        f"to deploy the configuration that was undone, run: {_command_for(service, undone)}",
+    ]
 
 
 def _command_for(service: Assignment, config: _DeployedConfig) -> str:

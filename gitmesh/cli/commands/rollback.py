@@ -43,6 +43,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
     """
     from gitmesh.app.checks.plan import UnresolvedCommitError
     from gitmesh.app.edits.rollback import plan_rollback
+    from gitmesh.app.edits.rollback_target import ROLLBACK_TITLE
     from gitmesh.app.edits.save_edits import name_change
     from gitmesh.app.publish.titles import describe_new_images
     from gitmesh.app.status.mesh_status import status_if_readable
@@ -66,7 +67,7 @@ def rollback(service: str, *, to: str | None, yes: bool, repo: Path | None, form
                 raise CommandError("nothing was written")
         images = describe_new_images(checkout.mesh, checkout.with_files(planned.edit.changes).mesh)
         name_change(
-            f"Roll back to {images}" if images else f"Roll back {planned.service} to {planned.commit[:7]}"
+            ROLLBACK_TITLE + (f"to {images}" if images else f"{planned.service} to {planned.commit[:7]}")
         )
         summary = {
             "to": planned.commit,

@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.publish.edit_scope import publish_all_changes
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Json
 from tests.cli.mesh_setup import gitmesh
@@ -96,23 +98,38 @@ def test_connection_settings_are_undone_instead_of_an_older_change(world: World)
     assert not changed_since(world, good)
 
 
-def test_repeating_never_returns_to_the_bad_version_unasked(world: World) -> None:
+def deploy_rollback(world: World, arguments: str = "gitea") -> None:
+    """Roll back, and deploy the commit that `sync --commit` makes."""
+    roll_back(world, arguments)
+    publish_all_changes(OperatorClone(world.mesh))
+    world.deploy(world.pass_time(60))
+
+
+def assert_stays_at(world: World, revision: str) -> None:
+    roll_back(world, "gitea --yes")
+    assert not changed_since(world, revision)
+
+
+def test_repeating_a_rollback_changes_nothing(world: World) -> None:
     first = git(world.mesh, "rev-parse", "HEAD")
     good, bad = (deploy(world, f"set gitea@athens env.A {each}") for each in "12")
-    for _ in range(2):
-        roll_back(world)
-        assert not changed_since(world, good)
-    deploy(world)
-    roll_back(world, code=2)
-    roll_back(world, "gitea --yes", code=2)
-    roll_back(world, f"gitea --to {bad}")
-    deploy(world)
-    for _ in range(2):
-        roll_back(world)
-        assert not changed_since(world, good)
-    deploy(world)
+    deploy_rollback(world)
+    assert_stays_at(world, good)
+    deploy_rollback(world, f"gitea --to {bad}")
+    deploy_rollback(world)
+    assert_stays_at(world, good)
     roll_back(world, f"gitea --to {first}")
     assert "env.A" not in open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
+
+
+def test_a_manual_return_is_undone_after_confirmation(world: World) -> None:
+    _, second, _ = (deploy(world, f"set gitea@athens env.A {each}") for each in "121")
+    roll_back(world, code=2)
+    assert roll_back(world, "gitea --yes")["rollback"]["to"] == second
+    assert_stays_at(world, second)
+    world.commit_push("Rollback gitea")  # as 0.4.0 names it
+    world.deploy(world.pass_time(60))
+    assert_stays_at(world, second)
 
 
 @pytest.mark.parametrize(

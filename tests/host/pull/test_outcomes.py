@@ -65,7 +65,8 @@ def test_rollback_skips_failed_configurations(world):
     assert (summary["to"], skipped(summary)) == (good, [(second, "rolled-back"), (first, "rolled-back")])
     release(world)
     assert (greeting(world), results(world)[-1]) == ("good", HEALTHY)
-    roll_back(world, "web --yes", code=2)
+    roll_back(world, "web --yes")
+    assert not changed_since(world, "HEAD")
     assert roll_back(world, f"web --to {first}")["rollback"]["to"] == first
 
 
