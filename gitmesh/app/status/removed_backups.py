@@ -10,6 +10,7 @@ from gitmesh.app.names import matching_ids
 from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.orphans import describe_orphan
+from gitmesh.core.data.receipts import may_be_replaced_by_restore
 from gitmesh.core.data.requirements import has_content
 from gitmesh.core.data.unassigned import is_latest
 from gitmesh.core.model.record import Resource
@@ -37,22 +38,23 @@ def matching_removed(status: MeshStatus, name: str | None) -> dict[str, RemovedA
 
 
 def unsaved_orphans(checkout: Checkout, ids: Iterable[str]) -> dict[str, str]:
-    """Return a warning for each orphan that may hold a removed application's only current data, by ID."""
-    mesh, record, owners = checkout.mesh, checkout.record, {}
+    """Return a warning for each orphan that may have writes which are in no backup, by ID."""
+    mesh, record, owners, warnings = checkout.mesh, checkout.record, {}, {}
     for id_ in record.orphans.keys() & ids if mesh.backup else ():
         orphan = record.orphans[id_]
         has_data = orphan.kind == "directory" or has_content(mesh, Resource(orphan.contract, orphan.as_))
-        if has_data and is_latest(record, orphan) is not False and (owner := removed_owner(record, orphan)):
+        if may_be_replaced_by_restore(orphan):
+            warnings[id_] = "was replaced, and its last writes may be in no backup"
+        elif has_data and is_latest(record, orphan) is not False and (owner := removed_owner(record, orphan)):
             owners[id_] = owner
     removed = _fetch_removed(checkout) if owners else {}
-    warnings = {}
     for id_, owner in sorted(owners.items()):
         saved = removed.get(owner)
         if not is_backed_up(mesh, record.orphans[id_]):
             warnings[id_] = "no backup covers this data"
         elif saved is None or not saved.has_last_writes:
             warnings[id_] = _describe_gap(saved)
-    return warnings
+    return dict(sorted(warnings.items()))
 
 
 def unsaved_on_node(checkout: Checkout, node: str, *, moving: Collection[str]) -> Iterator[str]:
@@ -61,7 +63,7 @@ def unsaved_on_node(checkout: Checkout, node: str, *, moving: Collection[str]) -
     left = [id_ for id_, each in orphans.items() if each.node == node and each.where not in moving]
     for id_, warning in unsaved_orphans(checkout, left).items():
         owner = orphans[id_].assignment
-        yield f"{describe_orphan(orphans[id_])} ({id_}, of the removed {owner}) is not copied: {warning}"
+        yield f"{describe_orphan(orphans[id_])} ({id_}, of {owner}) is not copied: {warning}"
 
 
 def _fetch_removed(checkout: Checkout) -> dict[str, RemovedApplication]:

@@ -72,6 +72,13 @@ def _replaced_copies(transfer: RecordedTransfer, kept: list[str]) -> Iterator[Or
             yield replace(copy, where=beside if numbers[name] == "0" else inside)
 
 
+def may_be_replaced_by_restore(orphan: Orphan) -> bool:
+    """Return whether a restore may have set the orphan aside. A database's name does not tell what did."""
+    if orphan.kind == "resource":
+        return re.search(r"_until_[0-9]{10,}$", orphan.as_) is not None
+    return re.search(rf"\.replaced-{re.escape(orphan.as_)}-r[0-9]+$", orphan.where) is not None
+
+
 def pending_restore(record: Record, assignment: Assignment) -> RestoreRequest | None:
     """Return the assignment's restore request unless a deploy has consumed it."""
     request = assignment.restore
