@@ -122,11 +122,12 @@ def request_restore(
     title = f"Restore {id_} to {in_utc(restore.point.time)}" + (f" of {source.id}" if source else "")
     if changes or not _is_under_way(main.with_files(saved.changes), status, restore):
         draft, _ = open_assignment(checkout.with_files(changes), id_)
-        put_restore_request(draft, restore.point, next_request(checkout, id_), restore.parts)
+        number = next_request(checkout, id_)
+        put_restore_request(draft, restore.point, number, restore.parts)
         if source:
             draft.put(["restore", "from"], checkout.record.of(source.id).as_)
         if options.trust_dump:
-            draft.put(["restore", "trust-dump"], True)
+            draft.put(["restore", "trust-dump"], number)
         changes = {**saved.changes, **changes, draft.path: draft.blob}
         require_separable(base, MeshChange(title, changes))
         _require_valid(main.with_files(changes))

@@ -484,8 +484,8 @@ class RestoreRequest(Struct, frozen=True):
     only: tuple[str, ...] = ()
     from_: str = ""
     """The identity of the service that the point belongs to, if that is another one."""
-    trust_dump: bool = False
-    """Whether PostgreSQL's superuser loads the point's dumps."""
+    trust_dump: int = 0
+    """The `request` whose dumps PostgreSQL's superuser may load. No later one inherits the consent."""
 
 
 PRODUCTION = "production"

@@ -33,10 +33,12 @@ from gitmesh.core.plan.availability import Forecast, forecast_availability, is_d
 from gitmesh.core.plan.differences import Difference, find_differences
 from gitmesh.core.plan.mesh_risks import (
     data_risks,
+    final_point_risks,
     node_risks,
     provider_risks,
     settings_risks,
     shared_data_risks,
+    trusted_dump_risks,
     version_risks,
 )
 from gitmesh.core.plan.node_plan import (
@@ -216,6 +218,8 @@ def _with_review(plan: MeshPlan, before: DeclaredPart, after: DeclaredPart) -> M
     rotated = _rotations_by_reader(plan.secrets, new)
     risks = chain(
         data_risks(chain(*plan.nodes.values()), plan.kept, added),
+        final_point_risks(old, new),
+        trusted_dump_risks(old, new),
         version_risks(plan.values),
         of_services,
         shared_data_risks(new, of_services),

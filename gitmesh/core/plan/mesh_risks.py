@@ -13,12 +13,14 @@ from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh, Node, RotationMode
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.transfer import Storage
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.availability import Availability, Forecast
 from gitmesh.core.plan.compare import differing_keys
 from gitmesh.core.plan.node_plan import AssignmentPlan
 from gitmesh.core.plan.review import ValueChange
 from gitmesh.core.plan.risks import PlanRisk, RiskKind
+from gitmesh.core.resolve.final_points import missing_servers
 from gitmesh.core.resolve.resolver import Resolution
 
 _DATA_STEPS = {
@@ -53,6 +55,20 @@ def data_risks(
             kind, subject = _DATA_STEPS.get(step.verb), f"{plan.assignment}.{step.subject}"
             if kind and (kind, subject) not in stated:
                 yield PlanRisk(kind, subject, ", ".join(step.why))
+
+
+def trusted_dump_risks(old: Resolution, new: Resolution) -> Iterator[PlanRisk]:
+    """Yield each database that a new restore lets its server's superuser load."""
+    for id_, transfer in new.record.transfers.items():
+        spec = transfer.spec
+        for part in spec.parts if spec.trust_dump and id_ not in old.record.transfers else ():
+            if part.target.kind is Storage.DATABASE:
+                yield PlanRisk(RiskKind.DUMP_TRUSTED, f"{spec.assignment}.{part.name}", part.target.provider)
+
+
+def final_point_risks(old: Resolution, new: Resolution) -> Iterator[PlanRisk]:
+    for id_, server in missing_servers(new.mesh, new.record) - missing_servers(old.mesh, old.record):
+        yield PlanRisk(RiskKind.FINAL_POINT_BLOCKED, id_, server)
 
 
 def version_risks(values: Iterable[ValueChange]) -> Iterator[PlanRisk]:

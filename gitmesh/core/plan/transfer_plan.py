@@ -26,8 +26,6 @@ def transfer_steps(before: Record, new: Resolution) -> Iterator[Step]:
                 point = f"from restore point {request.point[:8]}"
                 lost = "all data" if spec.copy_of else f"the writes since {request.taken or 'that point'}"
                 effect = f"replaces {lost} at {_describe(part.target)}"
-                if spec.trust_dump and part.target.kind is Storage.DATABASE:
-                    effect += ", where PostgreSQL's superuser loads it"
                 yield Step(
                     Verb.RESTORE_DATA, subject, (point, effect, "the replaced data is kept until purged")
                 )

@@ -60,6 +60,13 @@ def final_data(record: Record, identity: str) -> list[Orphan]:
     return [record.orphans[id_] for id_ in record.final_points[identity]]
 
 
+def missing_servers(mesh: Mesh, record: Record) -> set[tuple[str, str]]:
+    """Return each removed application whose open final point needs an unassigned server, with that server."""
+    data = (each for identity in record.final_points for each in final_data(record, identity))
+    resources = (each for each in data if each.kind == "resource")
+    return {(each.assignment, each.where) for each in resources if each.where not in mesh.assignments}
+
+
 def final_point_note(mesh: Mesh, record: Record, id_: str) -> str | None:
     """Return whether the new orphan `id_` gets a final point, or None if no backup would cover it anyway."""
     orphan = record.orphans[id_]

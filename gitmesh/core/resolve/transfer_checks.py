@@ -52,6 +52,17 @@ def check_restores(draft: ResolutionDraft) -> Iterator[Refusal]:
         elif request.trust_dump and not draft.key_gate.allows(KeyScope.ASSIGNMENT, "restore.trust-dump"):
             use = "the restore lets the superuser load its dumps"
             yield from draft.key_gate.check(KeyScope.ASSIGNMENT, "restore.trust-dump", id_, use, at)
+        elif request.trust_dump not in (0, request.request):
+            yield Refusal(
+                Code.RESTORE_REFUSED,
+                id_,
+                f"`trust-dump` applies to request {request.trust_dump}, not to request {request.request}",
+                at.child("trust-dump"),
+                answers=(
+                    drop_fix("remove it"),
+                    Fix(f"or set it to {request.request} to trust this dump too"),
+                ),
+            )
         elif problem := _restore_problem(draft, assignment, request):
             fixes = (
                 Fix("list the available restore points", "gitmesh backup list"),

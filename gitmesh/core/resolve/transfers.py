@@ -150,7 +150,7 @@ class _TransferPlanner:
         point = Endpoint(Storage.POINT, owner.node, request.point, generation=request.generation)
         parts = tuple(replace(each, source=point) for each in transfer.spec.parts)
         spec = replace(transfer.spec, id=restore_id(entry.as_, request.request), parts=parts)
-        spec = replace(spec, trust_dump=request.trust_dump)
+        spec = replace(spec, trust_dump=request.trust_dump == request.request)
         if request.from_:
             saved_as = {name: each.as_ for name, each in self.after.of(owner.id).resources.items()}
             parts = tuple(replace(each, saved_as=saved_as.get(each.name, "")) for each in parts)

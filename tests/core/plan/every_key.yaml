@@ -131,7 +131,7 @@ assignment:
   restore.generation: {<<: *restore, to: 2}
   restore.from: {<<: *restore, files: {assignments/athens/copy.yaml: {module: app}}, to: copy_athens}
   restore.taken: {<<: *restore, to: '2030-01-01 02:00 UTC'}
-  restore.trust-dump: {<<: *restore, to: true}
+  restore.trust-dump: {<<: *restore, to: 1}
   restore.only: {<<: *restore, to: [data]}
   from.*.node: &source
     given: {from: {database: {node: athens, engine: docker, container: db, database: app, user: app}}}

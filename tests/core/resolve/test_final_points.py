@@ -9,6 +9,9 @@ from gitmesh.core.model.backup import BackupSettings, saved_fact
 from gitmesh.core.model.format_versions import V0_4, V0_5
 from gitmesh.core.model.mesh import Keys
 from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.risks import Category, RiskKind
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from tests.core.resolve.test_previews import CACHE, FILES, previews
@@ -56,3 +59,33 @@ def test_request_lasts_until_it_is_confirmed_or_impossible():
         resolved(record, {}),
     ):
         assert not ended.record.final_points
+
+
+def risks(old, new, kind):
+    return [(each.subject, each.detail) for each in plan_mesh(old, new).risks if each.kind is kind]
+
+
+@pytest.mark.parametrize("is_one_commit", [True, False])
+def test_plan_warns_about_a_server_that_leaves_before_the_point(is_one_commit):
+    alone = {"assignments/athens/stage.yaml": ""}
+    deployed = resolved(EMPTY, alone)
+    removed = resolved(deployed.record, alone | SHOP)
+    assert not risks(deployed, removed, RiskKind.FINAL_POINT_BLOCKED)
+    old = deployed if is_one_commit else removed
+    new = resolved(old.record, alone | SHOP | {"assignments/athens/postgres.yaml": ""})
+    assert risks(old, new, RiskKind.FINAL_POINT_BLOCKED) == [("shop@athens", "postgres@athens")]
+
+
+def test_trusted_dump_is_a_security_risk_of_one_request():
+    def restoring(record, request):
+        (path,) = SHOP
+        return resolved(record, {path: f"{FILES[path]}restore: {{point: aaaaaaaa, {request}}}"})
+
+    deployed, kind = resolved(EMPTY, {}), RiskKind.DUMP_TRUSTED
+    assert not risks(deployed, restoring(deployed.record, "request: 1"), kind)
+    trusted = restoring(deployed.record, "request: 1, trust-dump: 1")
+    assert risks(deployed, trusted, kind) == [("shop@athens.database", "postgres@athens")]
+    assert kind.category is Category.SECURITY
+    later = restoring(trusted.record, "request: 2, trust-dump: 1")
+    assert Code.RESTORE_REFUSED in {each.code for each in later.refusals} - {e.code for e in trusted.refusals}
+    assert [each.spec.trust_dump for each in later.record.transfers.values()] == [False]
