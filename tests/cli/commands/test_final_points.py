@@ -14,9 +14,13 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.core.model.backup import dump_login
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.format_versions import V0_4
+from gitmesh.host.adapters.mariadb import MariaDB
+from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.job import BackupJob
 from gitmesh.host.backup.state import BackupTask
+from gitmesh.host.data.drivers.postgres_load import TRUST_SUFFIX
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from tests.cli.commands import test_backup
 from tests.cli.commands.test_backup import APP, DATA, backup, declared, deploy, gitmesh
@@ -24,8 +28,8 @@ from tests.cli.commands.test_restore_copy import postgres_on, secret, settle, st
 from tests.cli.commands.test_restore_point import note
 from tests.host.backup.cheap_keys import use_cheap_keys
 from tests.host.backup.storage_servers import rest_storage
-from tests.host.restore.test_database_copy import in_postgres, simulated_environment
-from tests.host.servers import ADDRESS, free_port
+from tests.host.restore.test_database_copy import in_mariadb, in_postgres, simulated_environment
+from tests.host.servers import ADDRESS, free_port, mariadb_backend, mariadb_in, temporary_server
 from tests.world import World, git
 
 pytestmark = [pytest.mark.real, pytest.mark.system, pytest.mark.in_process_git]
@@ -37,6 +41,8 @@ MODULE = test_backup.MODULE.replace(
 
 class Site:
     """A mesh whose application runs on athens, with its database on sparta."""
+
+    engine = "postgres"
 
     def __init__(self, world, stack):
         self.world, self.stack, self.port = world, stack, free_port()
@@ -71,8 +77,32 @@ class Site:
         raise AssertionError([self.world.pull(each).conditions for each in nodes])
 
 
+class MariadbSite(Site):
+    engine = "mariadb"
+
+    def __init__(self, world, stack):
+        super().__init__(world, stack)
+        self.server = stack.enter_context(temporary_server(mariadb_in))
+        self.port = self.server.port
+
+    def start_server(self, node):
+        password, folder = secret(self.world, f"mariadb@{node}.root"), self.world.folder / "containers"
+        MariaDB().apply(mariadb_backend(self.server), password)
+        (file := self.server.folder / "password").write_bytes(password.reveal())
+        default = f"export MYSQL_PWD=${{MYSQL_PWD:-$(cat {file})}}\nexec "
+        for client in (folder / "mariadb", folder / "mariadb-dump"):  # they lack the mounted password
+            client.write_text(client.read_text().replace("exec ", default))
+        container = f"{declared(self.world, node).name}.mariadb.mariadb"
+        (folder / container).write_text(in_mariadb(self.server))
+
+    def sql(self, statement):
+        password = secret(self.world, "mariadb@sparta.root")
+        with MariadbSession(ADDRESS, self.port, "root", password, IDENTITY) as session:
+            return [row[0] for row in session.run(statement) or ()]
+
+
 @pytest.fixture
-def site(tmp_path, monkeypatch):
+def site(request, tmp_path, monkeypatch):
     """The note and the table have "first" in the only restore point, and "last" now."""
     world, due_times = World.begin(tmp_path / "world", int(time.time())), BackupJob.due_times
     monkeypatch.setattr(MeshBackup, "due_times", lambda _: {})
@@ -87,15 +117,15 @@ def site(tmp_path, monkeypatch):
         monkeypatch.setenv(name, environment[name])
     git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
     with ExitStack() as stack:
-        site = Site(world, stack)
+        site = getattr(request, "param", Site)(world, stack)
         for node, address in site.addresses.items():
             world.edit(f"nodes/{node}.yaml", ["address"], address)
-        world.write("modules/notes/module.yaml", MODULE)
-        world.write("assignments/sparta/postgres.yaml", f"place: {{sql: {site.port}}}\n")
+        world.write("modules/notes/module.yaml", MODULE.replace("postgres", site.engine))
+        world.write(f"assignments/sparta/{site.engine}.yaml", f"place: {{sql: {site.port}}}\n")
         deploy(world)
         world.round()
         site.start_server("sparta")
-        world.write("assignments/athens/notes.yaml", "pins: {database: postgres@sparta}\n")
+        world.write("assignments/athens/notes.yaml", f"pins: {{database: {site.engine}@sparta}}\n")
         settle(world)
         note(world).write_text("first")
         site.sql("CREATE TABLE notes AS SELECT 'first' AS text")
@@ -180,7 +210,46 @@ def test_last_writes_return_after_both_nodes_are_replaced(site, server):
     assert site.sql("TABLE notes", "delphi") == ["last"]
 
 
-def test_point_with_superuser_objects_needs_consent(site):
+@pytest.mark.parametrize("site", [MariadbSite], indirect=True)
+def test_stopped_application_returns_with_its_mariadb_view(site):
+    world = site.world
+    site.sql(f"CREATE DEFINER = {IDENTITY}_a VIEW shown AS SELECT text FROM notes")
+    site.run("stop", "notes")
+    deploy(world)
+    site.pull("delphi", "sparta", "athens", "athens")
+    note(world).write_text("repaired")
+    site.sql("UPDATE notes SET text = 'fixed'")
+    site.run("remove", "notes")
+    deploy(world)
+    site.pull("delphi", "sparta")
+    assert not site.pull("athens", "sparta", "delphi") and not unsaved(world)
+
+    note(world).write_text("damaged")
+    site.sql("DROP TABLE notes")
+    site.run("restore", "notes", "-y", "--wait=0")
+    site.finish_restore("delphi", "athens", "sparta")
+    assert (note(world).read_text(), site.sql("SELECT text FROM shown")) == ("repaired", ["fixed"])
+    world.deploy()
+    world.edit("nodes/athens.yaml", ["address"], "10.9.0.1")  # any commit records the replaced copies
+    deploy(world)
+    assert unsaved(world) == {"data", "database"}
+
+
+def test_point_follows_the_return_of_a_server_that_was_removed_too(site):
+    world = site.world
+    site.run("remove", "notes")
+    assert APP in site.run("remove", "postgres").output
+    deploy(world)
+    assert site.pull("delphi", "sparta", "athens") == {Reason.BACKUP_FAILED}
+    site.pull("delphi")
+    site.run("restore", "postgres@sparta", "-y", "--wait=0")
+    site.finish_restore("delphi", "sparta", "athens")
+    points = backup(world, "list", "notes")["removed"][IDENTITY]["points"]
+    assert [each["reason"] for each in points] == ["schedule", "removal"]
+
+
+def fail_to_restore_superuser_objects(site):
+    """Return the option that selects the point, and the status afterwards."""
     world = site.world
     site.sql("CREATE PUBLICATION everything FOR ALL TABLES WITH (publish = 'insert')", role="postgres")
     at = f"--at={test_backup.run_on(world, 'athens')['point']['id']}"
@@ -190,10 +259,26 @@ def test_point_with_superuser_objects_needs_consent(site):
     world.deploy()
     assert any(Reason.TRANSFER_FAILED in site.pull("athens", "sparta") for _ in range(10))
     site.pull("sparta", "athens", after=120)
-    assert "--trust-dump" in gitmesh(world, "status").stdout and not site.sql("TABLE notes")
+    return at, gitmesh(world, "status").stdout
+
+
+def test_older_format_is_not_offered_an_option_that_it_refuses(site):
+    site.world.edit("mesh.yaml", ["gitmesh"], V0_4)
+    deploy(site.world)
+    site.pull("delphi", "sparta", "athens")
+    _, status = fail_to_restore_superuser_objects(site)
+    assert IDENTITY + TRUST_SUFFIX in status and "gitmesh restore" not in status
+
+
+def test_point_with_superuser_objects_needs_consent(site):
+    at, status = fail_to_restore_superuser_objects(site)
+    assert "--trust-dump" in status and not site.sql("TABLE notes")
     site.run("restore", "notes", "-y", "--wait=0", at, "--trust-dump")
     site.finish_restore("athens", "sparta")
     assert site.sql("SELECT text FROM notes, pg_publication") == ["last"]
+    site.run("restore", "notes", "-y", "--wait=0", at)
+    request = open_mesh(site.world.mesh).mesh.assignments[APP].restore
+    assert (request.request, request.trust_dump) == (3, 0)
 
 
 def test_dump_before_an_upgrade_is_retried_before_it_alerts(site):
