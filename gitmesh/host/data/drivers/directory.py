@@ -44,10 +44,17 @@ class DirectorySource(Struct, frozen=True):
     applied: Declaration | None
 
     def observe(self) -> int:
-        return _disk_usage(self._checked_path())
+        return 0 if self._was_never_created() else _disk_usage(self._checked_path())
 
     def export(self, into: Path, *, final: bool) -> Path:
-        return self._checked_path()
+        return into if self._was_never_created() else self._checked_path()
+
+    def _was_never_created(self) -> bool:
+        """Return whether the service has never started here, so that it moves with an empty directory."""
+        root, part = self.context.root, self.context.part
+        if self.applied is not None or root.exists(part.source.location):
+            return False
+        return expected_in(root, folder_of(self.context.transfer.as_, part.name)) is None
 
     def _checked_path(self) -> Path:
         """Return the directory, unless it is an empty mount point, an older copy or other data."""
