@@ -8,7 +8,7 @@ from gitmesh.core.model.ids import assignment_of, renamed_id
 from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
-from gitmesh.core.model.transfer import Endpoint, Storage
+from gitmesh.core.model.transfer import Endpoint, Part, Storage
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.data_copies import data_keys, describe_key
 from gitmesh.core.resolve.resolver import Resolution
@@ -26,13 +26,18 @@ def transfer_steps(before: Record, new: Resolution) -> Iterator[Step]:
                 point = f"from restore point {request.point[:8]}"
                 lost = "all data" if spec.copy_of else f"the writes since {request.taken or 'that point'}"
                 effect = f"replaces {lost} at {_describe(part.target)}"
-                yield Step(
-                    Verb.RESTORE_DATA, subject, (point, effect, "the replaced data is kept until purged")
-                )
+                kept = "the replaced data is kept until purged"
+                yield Step(Verb.RESTORE_DATA, subject, (point, effect, kept, *_brief_starts(new.mesh, part)))
             elif part.source != part.target:
                 route = f"from {_describe(part.source)}", f"to {_describe(part.target)}"
                 when = "only if the cancelled move completed" if spec.undoes else "copied automatically"
-                yield Step(Verb.MOVE_DATA, subject, (*route, when))
+                yield Step(Verb.MOVE_DATA, subject, (*route, when, *_brief_starts(new.mesh, part)))
+
+
+def _brief_starts(mesh: Mesh, part: Part) -> Iterator[str]:
+    for id_ in sorted({part.source.provider, part.target.provider} & mesh.assignments.keys()):
+        if mesh.assignments[id_].stopped:
+            yield f"the stopped {id_} runs meanwhile, closed to its consumers"
 
 
 def copy_steps(before: Record, old: Resolution, new: Resolution) -> Iterator[Step]:
