@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -58,6 +58,7 @@ def build_backup_specs(resolution: Resolution, specs: Mapping[str, AssignmentSpe
             removed=removed if node == vault else {},
             final={identity: each for identity, each in final.items() if node_of(each.assignment) == node},
             kept_logins=tuple(sorted(each.name for each in final_dumps if node_of(each.provider) == node)),
+            served_final=tuple(_served_final(final.values(), node)),
         )
         for node in mesh.nodes
     }
@@ -139,8 +140,16 @@ def _build_final(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id
         is_served = each.where in specs and each.contract in specs[each.where].provides
         resource = Resource(each.contract, each.as_)
         if is_served and (dump := _build_dump(resolution, specs, each.where, resource, "")):
-            dumps[each.requirement] = dump
+            reader = _dump_reader(resolution, each.assignment) if specs[each.where].stopped else None
+            dumps[each.requirement] = replace(dump, reader=reader)
     return FinalSpec(data[0].assignment, resolution.record.final_points[identity][0], dumps)
+
+
+def _served_final(final: Iterable[FinalSpec], node: str) -> Iterator[FinalSpec]:
+    for each in sorted(final, key=lambda each: each.request):
+        dumps = each.databases.items()
+        if stopped := {name: dump for name, dump in dumps if dump.reader and node_of(dump.provider) == node}:
+            yield replace(each, databases=stopped)
 
 
 def _dump_reader(resolution: Resolution, id_: str) -> Participant | None:

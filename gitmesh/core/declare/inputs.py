@@ -171,6 +171,9 @@ def digest_inputs(resolution: Resolution) -> Inputs:
             own[name].update(row)
             if name != words.get(holder.encode()):
                 links[name] |= nodes
+    for orphan in (record.orphans[id_] for ids in record.final_points.values() for id_ in ids):
+        if orphan.node in links:  # a stopped server needs the keys of the node that takes the final point
+            links[orphan.node].add(node_of(orphan.assignment))
     for binding in resolution.bindings.values():
         if key := resolution.secrets.get(binding.borrowed):
             nodes = {binding.consumer.node, node_of(key.assignment)}

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.transfer import Participant
 
 CREDENTIAL = "backup-storage"
@@ -138,6 +139,14 @@ class BackupSpec(Struct, frozen=True, kw_only=True):
     """The final points that this node must take, by identity (format 0.5.0)."""
     kept_logins: tuple[str, ...] = ()
     """The databases on this node whose dump login stays unchanged for a final point (format 0.5.0)."""
+    served_final: tuple[FinalSpec, ...] = ()
+    """The final points that need a stopped server on this node, with only those databases (format 0.5.0)."""
+
+    def readers(self) -> Iterator[tuple[str, str, Participant]]:
+        """Yield each stopped server on this node with the name and keys of a node that may request it."""
+        dumps = [(each.password, each) for each in self.served]
+        dumps += [(each.assignment, dump) for each in self.served_final for dump in each.databases.values()]
+        return ((dump.provider, node_of(owner), dump.reader) for owner, dump in dumps if dump.reader)
 
     def for_set(self, name: str) -> BackupSpec:
         """Return this declaration with the schedule that applies to the set `name`."""
@@ -282,6 +291,8 @@ class BackupReport(Struct, frozen=True):
     uncovered: Mapping[str, str] = field(default_factory=dict)
     final: Mapping[str, FinalStatus] | None = None
     """The final points of removed applications, by identity (format 0.5.0)."""
+    requests: tuple[str, ...] | None = None
+    """The stopped servers that a running or imminent backup needs (format 0.5.0)."""
 
 
 def dump_login(database: str) -> str:

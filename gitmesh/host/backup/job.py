@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import socket
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import DAY, BackupProgress, BackupSpec
+from gitmesh.core.model.backup import DAY, BackupProgress, BackupSpec, DumpSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.backup.dumps import remove_helper_containers, spare_bytes
 from gitmesh.host.backup.locks import stop_request
@@ -40,6 +41,9 @@ _RETRY_SECONDS = (15, 60, 300, 900, 3600, 4 * 3600)
 MAX_EXPIRED_POINTS = 24
 """How many expired points may wait for the weekly verification. Pruning is too costly for every backup."""
 _PENDING_SECONDS = 300
+_SERVER_START_SECONDS = 600
+"""How long an operator's backup waits for a stopped server. Its start takes a pull on each of two nodes."""
+_CONNECT_SECONDS = 5
 _LONG_ATTEMPT_SECONDS = 3600
 _PROGRESS_SECONDS = (60, 1800)
 """The first and the longest interval between saving progress, each of which makes the node push a report."""
@@ -56,6 +60,7 @@ class BackupJob(ABC):
     the passwords that it needs."""
 
     scheduled = True
+    dumps: Collection[DumpSpec] = ()
 
     def __init__(
         self, root: RootDir, bundle: OpenedBundle, name: str, identity: str, secrets: tuple[str, ...] = ()
@@ -66,6 +71,7 @@ class BackupJob(ABC):
         self.scratch, self.key_spool = scratch_of(identity), key_spool_of(identity)
         self.state = load_state(root, identity)
         self.on_progress: Callable[[BackupProgress], None] = lambda _: None
+        self.on_wait: Callable[[str], None] = lambda _: None
         self._started, self._save_progress_after = 0.0, 0.0
         values = {each: bundle.values.secrets.get(each) for each in (self.spec.credential, *secrets)}
         self.has_secrets = all(values.values())
@@ -117,6 +123,30 @@ class BackupJob(ABC):
             for task, at in times.items()
             if at is not None
         }
+
+    def needed_servers(self, now: int, *, is_running: bool) -> set[str]:
+        """Return the stopped servers that must run now. They stop during the longer pauses between tries."""
+        next_try = self.due_times().get(BackupTask.BACKUP)
+        is_imminent = next_try is not None and next_try <= now + _PENDING_SECONDS
+        is_needed = is_imminent or (is_running and self.state.running == BackupTask.BACKUP)
+        return {each.provider for each in self.dumps if each.reader and is_needed}
+
+    def await_stopped_servers(self, *, manual: bool) -> None:
+        """Raise `BusyError` unless they have started. Only an operator's backup waits for that."""
+        # Without systemd, no timer starts the pulls that request and start a server.
+        deadline = time.monotonic() + _SERVER_START_SECONDS * (manual and self.in_containers)
+        for dump in self.dumps:
+            if not dump.reader or _accepts_connections(dump):
+                continue
+            activity = f"waiting for the stopped {dump.provider} to start"
+            self.on_wait(activity)
+            while time.monotonic() < deadline and not self.root.exists(stop_request(self.identity)):
+                has_started = _accepts_connections(dump)
+                time.sleep(_CONNECT_SECONDS)  # a server listens shortly before it accepts logins
+                if has_started:
+                    break
+            else:
+                raise BusyError(f"{activity}; the point is then taken automatically")
 
     def run(self, task: BackupTask, now: int, *, manual: bool = False) -> TaskFailure | None:
         """Run `task` and return its failure, if any. Raises `OSError` if the state cannot be saved."""
@@ -194,6 +224,14 @@ class BackupJob(ABC):
             yield
         finally:
             remove_scratch(self.root, self.identity)
+
+
+def _accepts_connections(dump: DumpSpec) -> bool:
+    try:
+        socket.create_connection((dump.address, dump.port), _CONNECT_SECONDS).close()
+    except OSError:
+        return False
+    return True
 
 
 def remove_scratch(root: RootDir, identity: str) -> None:

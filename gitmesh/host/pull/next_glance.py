@@ -95,6 +95,8 @@ def is_idle(
         # A repaired drift is only reported for a while and needs no work.
         or any(each.way not in (RunState.DRIFTED, RunState.STOPPED) for each in result.stands)
         or newest.verified.deploy.rollout is not None
+        # A glance does not read the reports that request a stopped server.
+        or (newest.declaration.backup is not None and any(newest.declaration.backup.readers()))
         or not all(each.is_finished for each in load_journals(node.root).values())
         or any(
             each.worked != bundle for id_, each in node.state.run_histories().items() if id_ not in stopped

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -44,8 +43,6 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.verify import reopen
 
-_CONNECT_SECONDS = 5
-
 
 def without_pulls(node: LocalNode) -> AbstractContextManager[None]:
     """Block pulls. Without systemd, backups run inside the pull, which already holds this lock."""
@@ -61,6 +58,7 @@ class ApplicationBackup(BackupJob):
         self._declared = bundle.declaration.assignments[id_]
         super().__init__(node.root, bundle, id_, self._declared.as_, self._set.passwords)
         self._generation, self.scheduled = len(self._set.passwords), self._set.scheduled
+        self.dumps = self._set.databases.values()
         if self._declared.stopped:
             has_failed = BackupTask.BACKUP in self.state.failures and self.state.status.due > 0
             self.scheduled = self.scheduled and (has_failed or self._lacks_final_point())
@@ -174,9 +172,9 @@ class ApplicationBackup(BackupJob):
         if manual:
             reason, self.state.next_pause = "manual", 0
         if self._declared.stopped and self._set.scheduled:
-            # Until the point exists, the report shows it as due, which also starts a stopped server.
+            # Until the point exists, the report shows it as due, and a failure is retried.
             self.state.status = replace(status, due=min(status.due or now, now))
-        self._check_stopped_servers()
+        self.await_stopped_servers(manual=manual)
         with without_pulls(self._node):
             self._check_no_release_job()
             request = self._request(now, "upgrade" if upgrade else reason)
@@ -192,16 +190,6 @@ class ApplicationBackup(BackupJob):
             permit_upgrade(self.state, upgrade.decode())
             save_state(self.root, self.identity, self.state)  # or a pull could repeat the request
             self.root.remove(upgrade_request(self.identity))
-
-    def _check_stopped_servers(self) -> None:
-        for dump in self._set.databases.values():
-            try:
-                if dump.reader:
-                    socket.create_connection((dump.address, dump.port), _CONNECT_SECONDS).close()
-            except OSError:
-                raise BusyError(
-                    f"waiting for the stopped {dump.provider} to start; the point is then taken automatically"
-                ) from None
 
     def _check_no_release_job(self) -> None:
         if runs_release_job(self.root.path, self.name):  # its locks would block the dump

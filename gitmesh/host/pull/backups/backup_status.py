@@ -83,9 +83,11 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         else:
             BackupWorker(node).run_due()
             jobs = backup_jobs(node, bundle)
-    sets, final = {}, {}
+    sets, final, servers = {}, {}, set[str]()
     for job in jobs:
         status, is_running = job.state.status, job.identity in held
+        if may_start or is_running:
+            servers |= job.needed_servers(node.now, is_running=is_running)
         if isinstance(job, FinalBackup):
             final[job.application] = job.status
             found.conditions += _job_conditions(node, job, 0, is_running=is_running)
@@ -100,7 +102,8 @@ def check_backups(node: LocalNode, bundle: OpenedBundle, healthy: Collection[str
         found.conditions += _job_conditions(node, job, due, is_running=is_running)
         if isinstance(job, RemovedBackup) and job.is_purged:
             found.purged.append(backup_purge_id(job.name))
-    found.report = BackupReport(sets, {**spec.uncovered, **unmanaged}, final or None)
+    requests = tuple(sorted(servers)) or None
+    found.report = BackupReport(sets, {**spec.uncovered, **unmanaged}, final or None, requests)
     return found
 
 

@@ -151,6 +151,7 @@ class BackupWorker:
 
     def _run(self, job: BackupJob, task: BackupTask, *, manual: bool = False) -> TaskFailure | None:
         job.on_progress = partial(self._show_bytes, job.name)
+        job.on_wait = lambda activity: self._progress(f"{job.name}: {activity}")
         on_wait = partial(self._progress, "waiting for another verification")
         with wait_for_lock(job.root, VERIFICATION, on_wait) if task is BackupTask.VERIFY else nullcontext():
             self._progress(f"{job.name}: {_ACTIVITIES[task]}")

@@ -8,18 +8,18 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from gitmesh.core.data.marker import AwaitedContent, marker_of
-from gitmesh.core.model.backup import DumpSpec
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, GuardSpec, stopped_assignments
 from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
-from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.data.journal import load_journals
 from gitmesh.host.data.store import expected_in, state_folder
+from gitmesh.host.node.accepted_declaration import load_specs_if_readable
+from gitmesh.host.node.markers import holds_anything
 from gitmesh.host.node.state import APPLIED, AppliedAssignment, ManagedDirectory
 from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps.admit import AdmitResult
-from gitmesh.trust.documents import FormerConsumer
+from gitmesh.trust.documents import FormerConsumer, Report
 
 
 def record_delivered_data(node: LocalNode, declaration: Declaration, held: Collection[str]) -> None:
@@ -48,8 +48,10 @@ def _has_data(root: RootDir, mesh: str, spec: AssignmentSpec) -> bool:
 
 
 def _existing_directories(root: RootDir, spec: AssignmentSpec) -> Iterator[tuple[str, ManagedDirectory]]:
+    """Yield the directories, except empty ones of root, to which the first start gives the image's owner."""
     for name, each in spec.directories.items():
-        if found := root.stat(each.location):
+        found = root.stat(each.location)
+        if found and (found.st_uid or holds_anything(root, each.location)):
             owner, mode = (found.st_uid, found.st_gid), stat.S_IMODE(found.st_mode)
             yield name, ManagedDirectory(each.location, owner, mode)
 
@@ -65,11 +67,14 @@ def with_needed_servers(node: LocalNode, admitted: AdmitResult) -> AdmitResult:
             clients[id_] = {declaration.address}
 
     reports = PeerReports(node.cache, node.installed, admitted.bundle.verified, ())
-    for dump in declaration.backup.served if declaration.backup else ():
-        if dump.reader and _is_due(dump, reports, node.now):
-            clients.setdefault(dump.provider, {declaration.address}).add(dump.reader.address)
+    for id_, name, reader in declaration.backup.readers() if declaration.backup else ():
+        report = reports.report_of(name, FormerConsumer(reader.sign, reader.epoch))
+        if _is_requested(id_, report, node.now):
+            clients.setdefault(id_, {declaration.address}).add(reader.address)
 
-    closed = {id_: _open_only_to(declaration.assignments[id_], each) for id_, each in clients.items()}
+    # The guard changes before any container stops, so a server stays closed in the pull that stops it.
+    admits = {id_: {declaration.address} for id_ in stopped if _runs_while_stopped(node, id_)} | clients
+    closed = {id_: _open_only_to(declaration.assignments[id_], each) for id_, each in admits.items()}
     declaration = replace(declaration, assignments={**declaration.assignments, **closed})
     still_stopped = {id_: spec for id_, spec in stopped.items() if id_ not in clients}
     return AdmitResult(
@@ -78,15 +83,20 @@ def with_needed_servers(node: LocalNode, admitted: AdmitResult) -> AdmitResult:
     )
 
 
-def _is_due(dump: DumpSpec, reports: PeerReports, now: int) -> bool:
-    """Return whether the consumer's node has recently reported that the consumer's backup is due."""
-    assert dump.reader is not None
-    consumer = assignment_of(dump.password)
-    report = reports.report_of(node_of(consumer), FormerConsumer(dump.reader.sign, dump.reader.epoch))
+def _is_requested(server: str, report: Report | None, now: int) -> bool:
+    """Return whether a recent report asks for the server."""
     if report is None or report.backups is None or now - report.issued > 2 * HEARTBEAT_SECONDS:
         return False
-    status = report.backups.sets.get(consumer)
-    return status is not None and 0 < status.due <= now
+    return server in (report.backups.requests or ())
+
+
+def _runs_while_stopped(node: LocalNode, id_: str) -> bool:
+    """Return whether an earlier pull started the service although it was declared as stopped."""
+    applied = node.state.applied().assignments.get(id_)
+    if applied is None or applied.stopped:
+        return False
+    spec = load_specs_if_readable(node.state, applied.bundle).get(id_)
+    return spec is not None and spec.stopped
 
 
 def _open_only_to(server: AssignmentSpec, nodes: Collection[str]) -> AssignmentSpec:
