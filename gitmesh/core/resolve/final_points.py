@@ -75,8 +75,6 @@ def final_point_note(mesh: Mesh, record: Record, id_: str) -> str | None:
             servers = {each.where for each in final_data(record, identity) if each.kind == "resource"}
             if removed := sorted(servers - mesh.assignments.keys()):
                 return f"its final restore point fails unless {', '.join(removed)} is removed only afterwards"
-            if stopped := sorted(each for each in servers if mesh.assignments[each].stopped):
-                return f"its final restore point fails until {', '.join(stopped)} is resumed"
             return "gets a final restore point once the service has stopped"
     if mesh.backup and removed_owner(record, orphan) in record.backups and is_backed_up(mesh, orphan):
         return "gets no final restore point, so it may be newer than any backup"

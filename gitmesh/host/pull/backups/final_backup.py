@@ -40,6 +40,7 @@ class FinalBackup(BackupJob):
         self._source = node.state.final_sources().get(application)
         state = f"{STATE_PREFIX}{self.declared.request}-{application}"
         super().__init__(node.root, bundle, f"final-{application}", state)
+        self.dumps = self.declared.databases.values()
 
     @property
     def status(self) -> FinalStatus:
@@ -61,6 +62,7 @@ class FinalBackup(BackupJob):
             return
         if self._source is None or self.backup_due() is None:
             raise BusyError("it has not run and stopped on this node")
+        self.await_stopped_servers(manual=manual)
         with data_lock(self.root.path, self.application):
             regular = load_state(self.root, self.application)
             later = (each.time + 1 for each in regular.status.points if each.time < now + DAY)
