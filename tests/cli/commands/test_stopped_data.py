@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import time
 from contextlib import ExitStack
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import pytest
@@ -18,12 +20,17 @@ from gitmesh.app.status.mesh_status import collect_status
 from gitmesh.app.waiting.await_restore import is_running
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import DAY
+from gitmesh.core.plan.transfer_plan import transfer_steps
+from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.job import BackupJob
+from gitmesh.host.backup.restic import BackupError
 from gitmesh.host.backup.state import BackupTask
+from gitmesh.host.node.state import StateStore
+from gitmesh.host.pull.backups import application_backup
 from gitmesh.host.pull.backups.mesh_backup import MeshBackup
 from gitmesh.host.pull.steps import apply
-from gitmesh.report.backups import backup_summary, backups_of
+from gitmesh.report.backups import backup_summary, backups_of, removed_applications
 from gitmesh.trust.secret import Secret
 from tests.cli.commands.test_backup import APP, DATA, backup, deploy, gitmesh, run_on
 from tests.cli.commands.test_backup import MODULE as NOTES
@@ -66,6 +73,11 @@ class StoppedSite:
         container = f"{open_mesh(self.world.mesh).mesh.name}.postgres.postgres"
         (self.world.folder / "containers" / container).write_text(in_postgres(self.server))
 
+    def pull(self, node):
+        result = self.world.pull(node)
+        self.follow_containers()
+        return result
+
     def settle(self):
         """Deploy main, and pull until no node has a problem or a change."""
         deploy(self.world)
@@ -73,11 +85,11 @@ class StoppedSite:
             self.world.pass_time(70)
             results = []
             for node in self.nodes:
-                results.append(self.world.pull(node))
-                self.follow_containers()
+                results.append(self.pull(node))
             reports = [each.backups.report for each in results if each.backups.report]
             sets = [each for one in reports for name, each in one.sets.items() if name != "mesh"]
             is_due = any(0 < each.due <= self.world.now for each in sets)
+            is_due = is_due or any(each.requests for each in reports)
             if not (is_due or any(each.conditions or each.new for each in results)):
                 return deploy(self.world)
         raise AssertionError([(each.conditions, each.new) for each in results])
@@ -150,20 +162,24 @@ def test_service_and_its_server_stay_stopped_through_a_backup_a_move_and_a_resto
     def guard_ports(node, runtime, declaration):
         for id_, spec in declaration.assignments.items():
             site.guards.update((id_, each.sources) for each in spec.guards)
+            if id_ == f"postgres@{site.server_node}" and spec.stopped and "postgres" in site.has_run:
+                assert spec.guards, "it is closed until it has stopped"
         return original(node, runtime, declaration)
 
     world, original = site.world, apply._guard_ports
-    monkeypatch.setattr(apply, "_guard_ports", guard_ports)
     site.write("last")
     site.run("stop", "notes", "postgres")
     site.has_run.clear()
+    monkeypatch.setattr(apply, "_guard_ports", guard_ports)
     assert not is_listed_as_saved(world) and not site.server_node
 
     count = len(site.points())
     world.pass_time(DAY)
     site.settle()
     assert len(site.points()) == count + 1 and is_listed_as_saved(world) and not site.server_node
-    assert site.guards == {("postgres@sparta", (ADDRESSES["athens"], ADDRESSES["sparta"]))}
+    own, reader = ADDRESSES["sparta"], ADDRESSES["athens"]
+    assert site.guards == {("postgres@sparta", (reader, own)), ("postgres@sparta", (own,))}
+    monkeypatch.setattr(apply, "_guard_ports", original)
 
     (world.root("athens") / DATA / "note").write_text("damaged")
     restore(world)
@@ -240,3 +256,101 @@ def test_stopped_servers_run_until_a_transfer_between_them_is_cancelled(site):
     site.world.edit("assignments/athens/notes.yaml", ["pins", "database"], "postgres@sparta")
     site.settle()
     assert not site.installed_on("postgres")
+
+
+def test_stopped_server_runs_only_around_the_tries_of_a_backup(site, monkeypatch):
+    def fail(*_):
+        raise BackupError("the storage is full")
+
+    world = site.world
+    site.write("last")
+    site.run("stop", "notes", "postgres")
+    site.has_run.clear()
+    with monkeypatch.context() as failing:
+        failing.setattr(application_backup, "take_point", fail)
+        for seconds in (DAY, 300, 300, 300):
+            world.pass_time(seconds)
+            site.pull("athens")
+            site.pull("sparta")
+    assert site.has_run == {"postgres"} and not site.server_node and not is_listed_as_saved(world)
+
+    site.run("remove", "notes")
+    assert not open_mesh(world.mesh).record.final_points and not site.server_node
+    world.round()
+    assert [each.has_last_writes for each in removed_applications(collect_status(world.mesh))] == [True]
+
+
+def test_database_moves_between_stopped_servers(site):
+    def pull(node):
+        if node in servers:  # both servers have the same container name
+            container.write_text(in_postgres(servers[node]))
+        result = world.pull(node)
+        if node in servers and is_installed(node) != (node in running):
+            (servers[node].stop if node in running else servers[node].start)()
+            running.symmetric_difference_update({node})
+        assert not site.installed_on("notes")
+        return result
+
+    def is_installed(node):
+        return any(world.root(node).glob("var/lib/gitmesh/files/postgres@*/*.json"))
+
+    world, port = site.world, free_port()
+    container = world.folder / "containers" / f"{open_mesh(world.mesh).mesh.name}.postgres.postgres"
+    world.write("assignments/delphi/postgres.yaml", f"stopped: true\nplace: {{sql: {port}}}\n")
+    world.edit("assignments/athens/notes.yaml", ["pins", "database"], "postgres@sparta")
+    site.run("stop", "notes", "postgres@sparta")
+    with postgres_on(world, "delphi", ADDRESSES["delphi"], port) as target:
+        target.stop()
+        servers, running, site.pull = {"sparta": site.server, "delphi": target}, set(), pull
+        world.edit("assignments/athens/notes.yaml", ["pins", "database"], "postgres@delphi")
+        checkout = open_mesh(world.mesh)
+        (step,) = transfer_steps(checkout.record, checkout.resolve()[0])
+        assert len(step.why) == 5, "the route, the method and the start of each server"
+        site.settle()
+        assert not open_mesh(world.mesh).record.transfers and not running
+
+        del site.pull
+        site.server, site.server_node = target, None
+        site.run("resume", "notes", "postgres@delphi")
+        assert site.sql("SELECT note FROM notes") == ["first"]
+
+
+def test_service_that_never_started_moves_with_an_empty_directory(tmp_path):
+    world = World.begin(tmp_path / "world", int(time.time()))
+    git(world.mesh, "rm", "-rq", "assignments/athens", "assignments/sparta", "assignments/delphi/caddy.yaml")
+    world.edit("mesh.yaml", ["gitmesh"], __version__)
+    deploy(world)
+    world.round()
+    world.write("modules/notes/module.yaml", NOTES)
+    world.write("assignments/athens/notes.yaml", "stopped: true\n")
+    site = StoppedSite(world, None)
+    site.pull = world.pull
+    site.settle()
+    for node in ("sparta", "delphi"):
+        site.run("move", "notes", node)
+        assert not open_mesh(world.mesh).record.transfers and not site.installed_on("notes")
+    with RootDir(world.root("delphi")) as root:  # or the start would keep root as the directory's owner
+        assert os.geteuid() or not StateStore(root).applied().assignments["notes@delphi"].directories
+    site.run("resume", "notes")
+    assert site.installed_on("notes") == "delphi"
+
+
+def test_operators_backup_waits_for_the_stopped_server(site, monkeypatch):
+    def await_servers(job, *, manual):
+        with monkeypatch.context() as booted:  # where timers start these pulls
+            booted.setattr(job, "in_containers", True)
+            booted.setattr("gitmesh.host.backup.job.time", SimpleNamespace(monotonic=lambda: 0, sleep=pull))
+            original(job, manual=manual)
+
+    def pull(_):
+        assert len(pulls) < 3
+        pulls.append([site.pull(node) for node in ("athens", "sparta")])
+
+    site.run("stop", "notes", "postgres")
+    site.world.pass_time(DAY)
+    site.settle()
+    original, pulls = BackupJob.await_stopped_servers, []
+    monkeypatch.setattr(BackupJob, "await_stopped_servers", await_servers)
+    assert run_on(site.world, "athens")["point"]["reason"] == "manual"
+    site.settle()
+    assert pulls and not site.server_node
