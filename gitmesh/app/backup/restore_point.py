@@ -103,7 +103,7 @@ def request_restore(
     base = prepare_clone(clone, lambda change: _requests_restore(change, name))
     main = open_mesh(folder, base.commit)
     saved = find_restore_subject(main, status, name)
-    if on_waiting and options.from_ is None and not saved.changes and awaits_listing(saved):
+    if on_waiting and options.from_ is None and not saved.changes and awaits_listing(saved, status):
         status, main = await_points(folder, saved.assignment, on_waiting), main.fetched()
         saved = find_restore_subject(main, status, name)
     id_, checkout = saved.assignment, saved.checkout

@@ -6,9 +6,20 @@ from gitmesh.app.backup.reassign import RestoreSubject
 from gitmesh.app.edits.data_notes import lost_node_advice
 from gitmesh.app.errors import CommandError
 from gitmesh.core.model.ids import node_of
+from gitmesh.report.status import MeshStatus
 
 
-def awaits_listing(subject: RestoreSubject) -> bool:
+def awaits_listing(subject: RestoreSubject, status: MeshStatus) -> bool:
+    """Return whether points may appear once the application's new node reports on the deployment."""
+    id_ = subject.assignment
+    node = next((each for each in status.nodes if each.node == node_of(id_)), None)
+    if node is None or node.silent or node.paused:
+        return False
+    has_reported = id_ in node.assignments and node.has_accepted(status.seq)
+    return not has_reported and _may_have_unlisted_points(subject)
+
+
+def _may_have_unlisted_points(subject: RestoreSubject) -> bool:
     """Return whether an earlier machine may have taken points that the current node has yet to list."""
     mesh, record = subject.checkout.mesh, subject.checkout.resolve()[0].record
     has_moved = len(record.backups.get(record.of(subject.assignment).as_, ())) > 1
@@ -20,9 +31,10 @@ def no_points_error(subject: RestoreSubject) -> CommandError:
     checkout, id_ = subject.checkout, subject.assignment
     if checkout.mesh.nodes[node_of(id_)].state == "revoked":
         return CommandError(f"the node of {id_} is revoked", lost_node_advice(checkout, node_of(id_), "NODE"))
-    if awaits_listing(subject):
-        return CommandError(f"the new node of {id_} has not listed any restore point yet", "gitmesh status")
+    lines = [f"the node of {id_} reports no restore point", "to load a database dump, pass its FILE"]
+    if _may_have_unlisted_points(subject):
+        lines.insert(1, "if it has just moved there, repeat this command once its points are listed")
     return CommandError(
-        f"the node of {id_} reports no restore point\nto load a database dump, pass its FILE",
+        "\n".join(lines),
         "gitmesh backup list" if checkout.mesh.backup else "gitmesh backup enable URL",
     )
