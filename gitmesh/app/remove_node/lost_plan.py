@@ -1,4 +1,4 @@
-"""Plan the two commits that remove a lost node, and check that both resolve.
+"""Plan the two commits that remove a lost node, and check that both would deploy.
 
 The first commit revokes the node and requests the restores, which stay pending while their data is on a
 revoked node. It therefore records the points that the operator confirmed. The second one moves the services.
@@ -13,18 +13,21 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.app.checks.stages import check_stages, describe_refusal
 from gitmesh.app.checks.unused_settings import read_spreads
 from gitmesh.app.edits.allowances import allow_drop, clear_spent_allowances
 from gitmesh.app.edits.lost_data import LostService, clear_confirmations, plan_lost_services, restore_services
 from gitmesh.app.edits.request_edits import rename_in_requests
 from gitmesh.app.edits.save_edits import edit_errors
+from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.nodes.lifecycle import revoke_node
 from gitmesh.app.remove_node.removal import Removal, move_services
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.data.receipts import pending_restore
 from gitmesh.core.model.backup import Point
+from gitmesh.core.model.format_versions import V0_5, can_read
 from gitmesh.core.model.ids import assignment_of
-from gitmesh.core.model.mesh import RestoreRequest
+from gitmesh.core.model.mesh import LOST_ORPHANS, RestoreRequest
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.yaml.edit import put
 
@@ -41,43 +44,58 @@ class LossPlan(Struct, frozen=True):
     restored: Checkout
     services: Sequence[LostService]
     skipped: Mapping[str, str]
-    """Why each of these assignments is neither moved nor restored."""
+    """The assignments that are neither moved nor restored, each with a line that says why."""
+    refusals: Sequence[Refusal]
 
     @property
-    def refusals(self) -> Sequence[Refusal]:
-        return self.revoked.resolve()[1] or self.restored.resolve()[1]
+    def needs_consent(self) -> bool:
+        """Return whether main lacks the first commit, or a part of it."""
+        return self.revoked.files != self.before.files
 
 
 def plan_loss(removal: Removal, choose_point: PointChooser) -> LossPlan:
     """Return what remains to be done, without the services that would be refused. Raises `CommandError`."""
-    before = as_deployed(removal.checkout)
-    revoked = before.with_files(revoke_node(before, removal.old).changes)
-    revoked = replace(removal, checkout=revoked).with_successor()
-    services = _affected_services(replace(removal, checkout=as_deployed(revoked)), choose_point)
+    before = with_next_record(removal.checkout)
+    revoked = _with_node_revoked(replace(removal, checkout=before))
+    services = _affected_services(replace(removal, checkout=with_next_record(revoked)), choose_point)
     ending = {*removal.merged, *(each.id for each in removal.assignments if each.spread)}
     skipped = {
-        each.id: f"{removal.target_of(each.id)} already exists; repeat the command with another --to"
+        each.id: f"{each.id}: {removal.target_of(each.id)} already exists; repeat this with another --to"
         for each in services
         if each.stranded and each.id not in ending
     }
     while True:
         chosen = [each for each in services if not each.stranded and each.id not in skipped]
-        requested = _with_restore_requests(revoked, chosen)
-        restored = _with_services_restored(replace(removal, checkout=as_deployed(requested)), chosen)
-        plan = LossPlan(before, requested, restored, chosen, skipped)
+        plan = _checked_plan(replace(removal, checkout=before), revoked, chosen, skipped)
         if not (refused := _refused_services(plan)):
             return plan
         skipped = skipped | refused
 
 
-def as_deployed(checkout: Checkout) -> Checkout:
-    """Return the checkout with the record that its deployment publishes."""
+def with_next_record(checkout: Checkout) -> Checkout:
+    """Return the checkout with the record that it publishes. Transfers stay open: a lost node ends none."""
     return replace(checkout, record=checkout.resolve()[0].record)
 
 
-def describe_refusal(refusal: Refusal) -> str:
-    fixes = (f"{fix.text}: {fix.command}" if fix.command else fix.text for fix in refusal.answers)
-    return "; ".join([refusal.message, *fixes])
+def _with_node_revoked(removal: Removal) -> Checkout:
+    """Return the mesh with the old node revoked, its successor named, and its orphans forgotten."""
+    before, node = removal.checkout, removal.node
+    after = before.with_files(revoke_node(before, node.name).changes)
+    after = replace(removal, checkout=after).with_successor()
+    has_begun = node.state == "revoked" and node.successor
+    if has_begun or not can_read(before.resolve()[0].formats, V0_5):
+        return after
+    file = NodeFile(node.name, after.files[node.at.file]).put({LOST_ORPHANS: before.record.next_orphan})
+    return after.with_files({file.path: file.blob})
+
+
+def _checked_plan(
+    removal: Removal, revoked: Checkout, services: Sequence[LostService], skipped: Mapping[str, str]
+) -> LossPlan:
+    requested = _with_restore_requests(revoked, services)
+    restored = _with_services_restored(replace(removal, checkout=with_next_record(requested)), services)
+    refusals = check_stages(removal.checkout, lambda _: requested, lambda _: restored)
+    return LossPlan(removal.checkout, requested, restored, services, skipped, refusals)
 
 
 def _affected_services(removal: Removal, choose_point: PointChooser) -> list[LostService]:

@@ -6,18 +6,21 @@ The old machine may only be cut off. Its services therefore move once their logi
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
 
 from msgspec import Struct
 
+from gitmesh.app.checks.stages import describe_refusal
+from gitmesh.app.edits.lost_data import LostService
 from gitmesh.app.edits.point_choice import FallbackConsent, choose_point
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.deploy_keys import update_node_keys
+from gitmesh.app.log import warn
 from gitmesh.app.remote.shell_steps import ShellStep, StepCallback
 from gitmesh.app.remove_node.commits import RemovalCommit, StageCommits, write_mesh
-from gitmesh.app.remove_node.lost_plan import LossPlan, as_deployed, describe_refusal, plan_loss
-from gitmesh.app.remove_node.lost_preview import manual_rotations, preview_loss
+from gitmesh.app.remove_node.lost_plan import LossPlan, plan_loss, with_next_record
+from gitmesh.app.remove_node.lost_preview import check_nodes, manual_rotations, preview_loss
 from gitmesh.app.remove_node.plan import RemovalPreview, dns_changes
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.remove_node.waits import RemovalWaits
@@ -51,6 +54,8 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
     notes: list[str] = []
     """What the operator should know or do afterwards."""
     _points: dict[str, Point | None] = {}
+    _confirmed: Sequence[LostService] | None = None
+    """The losses that the operator has accepted in this run."""
 
     def preview(self) -> RemovalPreview:
         removal = self._removal(self._check_is_ordinary())
@@ -72,9 +77,10 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
     def _revoke(self) -> None:
         removal = self._read()
         plan = self._plan(removal)
-        if plan.revoked.files != plan.before.files:
+        if plan.needs_consent:
             if not self._commits.find_proposal(RemovalCommit.REVOCATION):
                 self.review(preview_loss(removal, plan, self._published))
+                self._confirmed = plan.services
             self._announce(f"Revoke {self.old}, and rotate its secrets.")
             self._publish(RemovalCommit.REVOCATION, lambda plan: plan.revoked)
         self.notes += update_node_keys(self.clone.folder, self.old, revoke=True)
@@ -83,11 +89,21 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
         removal = self._read()
         plan = self._plan(removal)
         if plan.restored.files != plan.before.files:
+            if self._confirmed is None:
+                self._check_nodes_again(removal)
             self._announce(f"Wait until the logins and connections of {self.old} have ended.")
             self.waits.logins_ended(removal.checkout, self.old)
             self._announce(f"Start the services on {removal.new}, and restore their data.")
             self._publish(RemovalCommit.RESTORATION, lambda plan: plan.restored)
         return plan
+
+    def _check_nodes_again(self, removal: Removal) -> None:
+        """Refuse if the old node has come back, or the new one has failed, since an earlier run."""
+        warnings, conflicts = check_nodes(removal, self._published)
+        if conflicts:
+            raise RefusedError("\n".join([f"the services of {self.old} cannot move yet:", *conflicts]))
+        for each in warnings:
+            warn(f"warning: {each}")
 
     def _await_services(self, plan: LossPlan) -> None:
         """Wait for every service that can run, and only then fail for the others."""
@@ -95,9 +111,9 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
         self.notes += [*dns_changes(removal), *manual_rotations(removal)]
         self.notes.append(f"keep {self.old} off, because it would start its services again")
         self.waits.deployed()
-        main = as_deployed(removal.checkout)
+        main = with_next_record(removal.checkout)
         blocked = dict(_blocked_services(main, self.old))
-        blocked |= {id_: f"{id_}: {why}" for id_, why in plan.skipped.items()}
+        blocked |= plan.skipped
         blocked |= self.waits.restored({*_affected_services(main, removal.arrived)} - blocked.keys())
         if blocked:
             lines = (safe(f"  {text}") for _, text in sorted(blocked.items()))
@@ -140,7 +156,13 @@ class LostNodeRemoval(Struct, kw_only=True, dict=True):
         def write(main: Checkout) -> None:
             plan = self._plan(self._removal(main))  # a teammate may have pushed since the review
             for each in plan.refusals:
-                raise RefusedError(f"{each.subject}: {describe_refusal(each)}")
+                raise RefusedError(describe_refusal(each))
+            is_confirmed = kind is RemovalCommit.REVOCATION and plan.services == self._confirmed
+            if plan.needs_consent and not is_confirmed:
+                raise RefusedError(
+                    "main has changed, so the removal would lose other data than you confirmed\n"
+                    "repeat the command to review it"
+                )
             write_mesh(main, result(plan))
 
         self._commits.publish(kind, write)

@@ -266,12 +266,39 @@ def test_other_applications_are_restored_if_one_cannot_be(site):
 
 
 def test_stopped_service_stays_stopped(site):
+    """The command is also interrupted in each of its waits."""
+    world = site.world
     run_wikis_on_athens(site, "wiki", "idle", stopped=["idle"])
-    is_skipped = bool(site.plan()["skipped"])  # older formats cannot restore a stopped service
-    assert site.remove().exit_code == is_skipped
-    (idle,) = open_mesh(site.world.mesh).assignments_of("idle")
-    assert idle.stopped and site.file("wiki@delphi").read_text() == "saved"
-    assert is_skipped or site.file(idle.id).read_text() == "saved"
+    assert not site.plan()["skipped"]
+    start = git(world.bare, "rev-parse", "main")
+
+    def interrupt():
+        if site.waits % 2:
+            raise KeyboardInterrupt
+
+    site.on_wait = interrupt
+    for _ in range(20):
+        if "gitmesh node remove athens --to delphi --lost" not in (done := site.remove()).stderr:
+            break
+    assert done.exit_code == 0 and site.waits > 4, done.output
+    assert len(git(world.bare, "rev-list", f"{start}..main").split()) == 2
+    assert site.file("wiki@delphi").read_text() == site.file("idle@delphi").read_text() == "saved"
+    assert site.states()["idle@delphi"] == "stopped"
+
+
+def test_removed_service_returns_on_the_successor(site):
+    world = site.world
+    run_wikis_on_athens(site, "wiki", "gone")
+    site.file("gone@athens").write_text("last")
+    git(world.mesh, "rm", "-q", "assignments/athens/gone.yaml")
+    settle(world)
+    assert open_mesh(world.mesh).record.orphans
+
+    assert site.remove().exit_code == 0
+    assert not open_mesh(world.mesh).fetched().record.orphans
+    restored = gitmesh(world, "restore", "gone", "--yes", "--wait=5")
+    assert restored.exit_code == 0, restored.output
+    assert site.file("gone@delphi").read_text() == "last"
 
 
 def test_status_and_restore_lead_to_the_points_after_a_manual_move(site):
@@ -290,3 +317,16 @@ def test_status_and_restore_lead_to_the_points_after_a_manual_move(site):
     missing = next(each for each in causes if each["reason"] == "data-missing")
     assert missing["commands"][0].startswith("gitmesh restore wiki@delphi")
     assert missing["text"].index("gitmesh restore") < min(missing["text"].index("--moved"), 200)
+
+
+def test_restore_without_points_fails_at_once_if_the_node_has_reported(site):
+    world = site.world
+    run_wikis_on_athens(site, "wiki")
+    (repository,) = world.folder.with_name("storage").glob("wiki_athens-*")
+    for snapshot in (repository / "snapshots").iterdir():
+        snapshot.unlink()
+    for command in (["node", "revoke", "athens"], ["move", "wiki", "delphi"]):
+        assert gitmesh(world, *command).exit_code == 0
+    deploy(world)
+    site.wait()
+    assert gitmesh(world, "restore", "wiki", "--yes").exit_code == 1 and site.waits == 1

@@ -11,7 +11,9 @@ import pytest
 from gitmesh import __version__
 from gitmesh.app.remote.shell_steps import ShellStep
 from gitmesh.app.remote.ssh import HostDownError, LoginRejectedError
+from gitmesh.app.remove_node.lost_run import LostNodeRemoval
 from gitmesh.app.remove_node.waits import RemovalWaits
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.backup import BackupReport, BackupStatus, Point
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.condition import Condition, Reason, Severity
@@ -20,7 +22,7 @@ from gitmesh.report.missing_data import with_restore_advice
 from gitmesh.report.notices import problems_in
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus, NodeStatus
-from tests.cli.commands.test_backup import URL, backup, deploy
+from tests.cli.commands.test_backup import MODULE, URL, backup, deploy
 from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git
 
@@ -63,6 +65,73 @@ def test_refusals_change_nothing(world, monkeypatch):
     assert [each["missing"] for each in document["plan"]["losses"]] == [["data", "config"]]
     assert run(world, LOST)[0] == 2
     assert git(world.bare, "rev-parse", "main") == commit and not git(world.mesh, "status", "--porcelain")
+
+
+@pytest.fixture
+def unreachable(monkeypatch):
+    """No machine responds, and no stage waits for a node."""
+    monkeypatch.setattr(ShellStep, "run", Mock(side_effect=HostDownError("no answer", "timed out", "ssh")))
+    monkeypatch.setattr(RemovalWaits, "logins_ended", Mock())
+    monkeypatch.setattr(LostNodeRemoval, "_await_services", Mock())
+
+
+def main_of(world):
+    return open_mesh(world.bare, "main").mesh
+
+
+@pytest.mark.usefixtures("unreachable")
+def test_silent_ssh_is_no_proof_while_the_node_reports(world):
+    def warnings():
+        return [each for each in run(world, f"{LOST} --dry-run")[1]["plan"]["warnings"] if "athens" in each]
+
+    assert not warnings()
+    world.pull("athens")
+    assert warnings()
+
+
+@pytest.mark.usefixtures("unreachable")
+def test_node_that_comes_back_keeps_its_services_from_starting_twice(world, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(RemovalWaits, "logins_ended", Mock(side_effect=KeyboardInterrupt))
+        gitmesh(*LOST.split()[1:], "--yes", "--repo", world.mesh)
+        patch.setattr(ShellStep, "run", Mock(return_value=""))
+        patch.setattr(RemovalWaits, "logins_ended", Mock())
+        assert run(world, f"{LOST} --yes")[0] == 3
+    assert main_of(world).nodes["athens"].state == "revoked" and "gitea@athens" in main_of(world).assignments
+    assert run(world, f"{LOST} --yes")[0] == 0 and "gitea@sparta" in main_of(world).assignments
+
+
+@pytest.mark.usefixtures("unreachable")
+def test_push_after_the_review_needs_a_new_review(world, monkeypatch):
+    def push_and_confirm(*_):
+        world.write("modules/wiki/module.yaml", MODULE.replace("notes", "wiki"))
+        world.write("assignments/athens/wiki.yaml", "{}\n")
+        deploy(world)
+        return True
+
+    monkeypatch.setattr("gitmesh.cli.commands.node_remove.confirm", push_and_confirm)
+    assert run(world, LOST)[0] == 3 and main_of(world).nodes["athens"].is_member
+    assert run(world, f"{LOST} --yes")[0] == 0 and "wiki@sparta" in main_of(world).assignments
+
+
+@pytest.mark.usefixtures("unreachable")
+def test_planned_move_to_the_lost_node_is_cancelled_first(world):
+    world.edit("nodes/delphi.yaml", ["successor"], "athens")
+    deploy(world)
+    code, document = run(world, f"{LOST} --dry-run")
+    assert code == 3 and "gitmesh node remove delphi --cancel" in document["plan"]["conflicts"][0]
+
+
+@pytest.mark.usefixtures("unreachable")
+def test_lost_edge_moves_with_its_seat(world):
+    world.edit("nodes/athens.yaml", ["public"], "athens.example.org")
+    assert gitmesh("move", "caddy", "athens", "--repo", world.mesh).exit_code == 0
+    world.edit("assignments/athens/caddy.yaml", ["fresh"], True)
+    deploy(world)
+    plan = run(world, f"{LOST} --dry-run")[1]["plan"]
+    assert not plan["skipped"] and any("sparta" in each for each in plan["public"]), plan
+    assert run(world, f"{LOST} --yes")[0] == 0
+    assert not world.deploy().refusals and "mesh-edge" in main_of(world).assignments["caddy@sparta"].holds
 
 
 def test_commands_point_to_the_lost_option(world, monkeypatch):
