@@ -15,8 +15,8 @@ from gitmesh.app.nodes.install import parse_facts
 from gitmesh.app.nodes.preflight import bare_repo, machine_conflicts, survey_first_node
 from gitmesh.app.remote.access import route_in
 from gitmesh.app.remote.shell_steps import ShellStep
-from gitmesh.app.remove_node.final_mesh import with_node_retired
 from gitmesh.app.remote.ssh import UnreachableError
+from gitmesh.app.remove_node.final_mesh import with_node_retired
 from gitmesh.app.remove_node.old_machine import OldMachine
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.roles.seats import CONTROLLER, GIT, find_holder
@@ -204,8 +204,9 @@ def left_behind(removal: Removal) -> Iterator[str]:
 
 def _interruptions(removal: Removal) -> Iterator[str]:
     moving = removal.services
-    if moving:
-        yield f"{', '.join(moving)}: stopped for the final copy and a restart"
+    assignments = removal.checkout.mesh.assignments
+    if running := [id_ for id_ in moving if not (id_ in assignments and assignments[id_].stopped)]:
+        yield f"{', '.join(running)}: stopped for the final copy and a restart"
     for id_, entry in sorted(removal.checkout.record.assignments.items()):
         if node_of(id_) != removal.old and (used := sorted({*entry.providers.values()} & {*moving})):
             yield f"{id_}: without {', '.join(used)} during that time"

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from gitmesh import __version__
-from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.edits.lost_data import plan_lost_services, restore_services
+from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.remove_node.plan import _move_conflicts
 from gitmesh.app.remove_node.removal import Removal
 from gitmesh.app.status.mesh_status import collect_status
