@@ -95,7 +95,14 @@ def _checked_plan(
     requested = _with_restore_requests(revoked, services)
     restored = _with_services_restored(replace(removal, checkout=with_next_record(requested)), services)
     refusals = check_stages(removal.checkout, lambda _: requested, lambda _: restored)
-    return LossPlan(removal.checkout, requested, restored, services, skipped, refusals)
+    return LossPlan(
+        removal.checkout,
+        revoked=requested,
+        restored=restored,
+        services=services,
+        skipped=skipped,
+        refusals=refusals,
+    )
 
 
 def _affected_services(removal: Removal, choose_point: PointChooser) -> list[LostService]:

@@ -265,7 +265,10 @@ def test_loaded_dump_is_migrated(node: ReleaseNode, monkeypatch: pytest.MonkeyPa
         "app.remote.ssh.run_over_ssh": ssh,
         "app.backup.restore_dump.run_over_ssh": ssh,
         "host.data.drivers.database.databases_of": lambda _: [database],
-        "cli.commands.restore.restore_database": lambda *_: (database, Mock(tables=1, remarks=(), kept=None)),
+        "cli.commands.restore.restore_database": lambda *_, **__: (
+            database,
+            Mock(tables=1, remarks=(), kept=None),
+        ),
     }
     for name, replacement in replacements.items():
         monkeypatch.setattr(f"gitmesh.{name}", replacement)
