@@ -30,6 +30,7 @@ from gitmesh.host.data.drivers import rsync
 from gitmesh.host.data.journal import VOLATILE
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.state import APPLIED
+from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 from tests.cli.mesh_setup import apply_edit
@@ -82,6 +83,8 @@ class OperatedMesh:
     """A function that picks the index of a fix, given the number of fixes."""
     gives_up: bool = False
     """Whether to prefer fixes that use `--fresh`."""
+    exit_code: int = 0
+    """The exit code of the last command."""
     _seen: dict[str, dict[str, str]] = field(default_factory=dict)
     _failing: set[str] = field(default_factory=set)
     _fenced: dict[str, str] = field(default_factory=dict)
@@ -100,10 +103,11 @@ class OperatedMesh:
             patch.setattr("gitmesh.app.remote.access.route_in", lambda _, node: Route(node))
             result = CliRunner().invoke(cli, arguments)
         self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{result.output}")
+        self.exit_code = result.exit_code
         if result.exit_code not in expect:
             raise StuckError(
                 f"exit code {result.exit_code} of gitmesh {shlex.join(arguments)}:\n{result.output}"
-            )
+            ) from result.exception
         return result.output
 
     def type(self, line: str, where: Path | None = None) -> None:
@@ -329,9 +333,13 @@ class OperatedMesh:
             pulled = self.world.pull(node)
         self._failing = self._failing | {node} if pulled.failed else self._failing - {node}
         started = self._play(node, {each.assignment for each in pulled.outcomes if each.result != APPLIED})
+        self._pulled(node, pulled)
         did = started or any(not each.startswith("accepted deploy ") for each in pulled.new)
         self._seen[node] = {} if did else shown
         return did
+
+    def _pulled(self, node: str, pulled: PullResult) -> None:
+        """Let a subclass inspect the result of each pull."""
 
     # --- PostgreSQL containers ---
 

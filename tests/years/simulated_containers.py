@@ -34,6 +34,7 @@ NODE_PROGRAMS = PROGRAMS / "node"
 """A fake podman. Nodes use the real rsync."""
 QUICK = ("fsync=off", "full_page_writes=off", "autovacuum=off", "max_connections=20", "shared_buffers=8MB")
 
+_CREATE_TABLE = f"CREATE TABLE IF NOT EXISTS {KEPT} (what text PRIMARY KEY)"
 _Connection = pg8000.native.Connection
 
 
@@ -77,10 +78,15 @@ class Application:
     key: str = "GITEA__security__SECRET_KEY__FILE"
     folder: str = "/var/lib/gitea"
 
+    def create_table(self) -> None:
+        """Prepare an empty database, as the application does when it starts."""
+        with self.session() as session:
+            session.run(_CREATE_TABLE)
+
     def keep(self, what: str) -> None:
         """Store `what` as a row and as an encrypted file."""
         with self.session() as session:
-            session.run(f"CREATE TABLE IF NOT EXISTS {KEPT} (what text PRIMARY KEY)")
+            session.run(_CREATE_TABLE)
             session.run(f"INSERT INTO {KEPT} VALUES (:what)", what=what)
         folder = self.directory() / KEPT
         folder.mkdir(exist_ok=True)

@@ -51,6 +51,15 @@ def copy(here: Path, there: Path) -> None:
     subprocess.run(["cp", "-a", str(here), str(there)], check=True)
 
 
+def restore_snapshot(begun: World, stack: ExitStack) -> World:
+    """Copy the snapshot to its original path, until `stack` closes."""
+    folder = begun.folder.with_name("lived")
+    folder.mkdir(mode=0o755)
+    stack.callback(shutil.rmtree, folder)
+    copy(begun.folder, folder / "world")
+    return World(folder / "world", begun.now)
+
+
 # --- Simulation ---
 
 APP_INDEX = st.integers(0, 1)
@@ -89,13 +98,9 @@ class Year(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.stack = ExitStack()
-        folder = self.begun.folder.with_name("lived")
-        folder.mkdir(mode=0o755)
-        self.stack.callback(shutil.rmtree, folder)
-        copy(self.begun.folder, folder / "world")
-        self.world = World(folder / "world", self.begun.now)
+        self.world = restore_snapshot(self.begun, self.stack)
         addresses = self.stack.enter_context(Addresses().played())
-        self.house = OperatedMesh(self.world, addresses, folder.with_name("model"))
+        self.house = OperatedMesh(self.world, addresses, self.begun.folder.with_name("model"))
         self.stack.callback(self.house.end)
         self.software, self.word = initial_applications(), 1
         self.acts: list[str] = []
