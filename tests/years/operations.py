@@ -167,12 +167,17 @@ class Operations:
     def rolls_back(self, name: str) -> None:
         """Deploy a new image and setting, write with them, and return to the previous ones."""
         module = "tasks" if name == "tasks" else "notes"
-        before = AppModule.of(self.world, module)
+        before, configured = AppModule.of(self.world, module), self.configurations(name)
         replace(before, version=before.version + 1).write(self.world)
         self.edit("set", name, f"env.RELEASE={self.world.now}")
         self.ledger.write()
         self.edit("rollback", name, "--yes")
-        assert AppModule.of(self.world, module) == before
+        assert self.configurations(name) == configured
+
+    def configurations(self, name: str) -> list[tuple[str, str | None]]:
+        """Return the image and the setting with which the service runs."""
+        running = self.ledger.running(name)
+        return [(each._said()["image"], each._environment().get("RELEASE")) for each in running]
 
     @operation(lambda _: ["stop", "remove", "restore", "node"])
     def makes_a_mistake(self, command: str) -> None:

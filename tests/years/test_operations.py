@@ -66,7 +66,9 @@ INJECTED_FAULTS = {
         ["stops notes"], StoppedServiceRunsError,
     ),
     "old-login-stays": (
-        "gitmesh.host.adapters.postgres.Postgres.retire", lambda *_, **__: None,
+        "gitmesh.host.adapters.postgres.Postgres.retire "
+        "gitmesh.app.remove_node.waits.RemovalWaits.logins_ended",
+        lambda *_, **__: None,
         ["loses_a_node athens"], TwoWritersError,
     ),
     "edit-before-refusal": (
@@ -78,15 +80,16 @@ INJECTED_FAULTS = {
         ["stops notes"], WrongStatusError,
     ),
 }  # fmt: skip
-"""For each fault: patch target, replacement, operations and expected error."""
+"""For each fault: patch targets, replacement, operations and expected error."""
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("fault", INJECTED_FAULTS)
 def test_simulation_detects_an_injected_fault(start, fault, monkeypatch):
-    place, planted, steps, error = INJECTED_FAULTS[fault]
+    places, planted, steps, error = INJECTED_FAULTS[fault]
     run = start(SEED)
-    monkeypatch.setattr(place, planted)
+    for place in places.split():
+        monkeypatch.setattr(place, planted)
     with pytest.raises(error):
         for each in steps:
             run.step(*each.split())
