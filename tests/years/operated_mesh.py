@@ -104,6 +104,8 @@ class OperatedMesh:
             result = CliRunner().invoke(cli, arguments)
         self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{result.output}")
         self.exit_code = result.exit_code
+        if isinstance(result.exception, AssertionError):  # a check failed while the command waited
+            raise result.exception
         if result.exit_code not in expect:
             raise StuckError(
                 f"exit code {result.exit_code} of gitmesh {shlex.join(arguments)}:\n{result.output}"
