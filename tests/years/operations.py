@@ -50,12 +50,6 @@ def if_absent(name: str):
     return lambda run: [name] * (name not in run.services)
 
 
-def removable(run: Operations) -> list[str]:
-    """Return the production services, except the one whose key staging needs to read its copy."""
-    names = services("applied", "stopped", kinds=("production",))(run)
-    return [name for name in names if name != "notes" or "copies_to_staging" not in run.had]
-
-
 def ordinary_nodes(run: Operations) -> list[str]:
     """Return the nodes besides the vault's, preferring those with services."""
     nodes = [node for node in run.house.nodes if node != VAULT]
@@ -127,7 +121,7 @@ class Operations:
         self.services[name].state = "applied"
         self.house.merge(f"Resume {name}")
 
-    @operation(removable)
+    @operation(services("applied", "stopped", kinds=("production",)))
     def removes(self, name: str) -> None:
         self.edit("remove", name, "--yes")
         self.services[name].state = "removed"

@@ -38,6 +38,7 @@ from gitmesh.app.workspace.arguments import (
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import reads_current_definitions
 from gitmesh.core.model.container_settings import setting_key, settings_of
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module
 from gitmesh.core.model.preview import close_command
 from gitmesh.core.resolve.assignment_schema import is_secret_parameter
@@ -77,6 +78,7 @@ def _removal_edit(checkout: Checkout, assignment: Assignment, changes: Changes) 
     id_ = assignment.id
     if assignment.disposable:
         return close_previews(checkout, [assignment])
+    _check_keys_are_not_lent(checkout.mesh, assignment)
     changes = {**changes, **rename_in_requests(checkout, {id_: None})}
     if consumers := _consumers(checkout, id_):
         _check_consumers_disconnect(checkout, checkout.with_files(changes), id_)
@@ -98,6 +100,19 @@ def _deleted_volume_warnings(mesh: Mesh, assignment: Assignment) -> list[str]:
         return [f"{warning}, if it has any"]
     volumes = [each.name for each in used_requirements(mesh, assignment) if each.contract == "volume"]
     return [f"{warning}: {', '.join(volumes)}"] if volumes else []
+
+
+def _check_keys_are_not_lent(mesh: Mesh, assignment: Assignment) -> None:
+    """Raise RefusedError if another service reads a copy of the assignment's data with its key."""
+    identity = identity_of(assignment, None)
+    lines = [
+        f"  {each.id}    {each.at.file}"
+        for each in mesh.assignments.values()
+        if identity in each.keys_from.values()
+    ]
+    if lines:
+        last = "nothing was written; remove these services or their `keys-from` first"
+        raise RefusedError("\n".join((f"the keys of {assignment.id} are still used:", *lines, last)))
 
 
 def _check_consumers_disconnect(before: Checkout, after: Checkout, id_: str) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from click.testing import CliRunner
 
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from tests.cli.commands.test_rollback import GITEA, deploy, world
 from tests.cli.mesh_setup import gitmesh
@@ -36,3 +38,14 @@ def test_other_removals_are_not_confirmed(world: World) -> None:
 def test_a_spread_does_not_bring_the_service_back(world: World) -> None:
     deploy(world, "stop web@athens", "remove web@athens")
     assert [each.node for each in open_mesh(world.mesh).assignments_of("web")] == ["sparta"]
+
+
+def test_a_service_whose_key_staging_uses_is_not_removed(world: World) -> None:
+    world.edit("modules/web/module.yaml", ["requires", "key"], {"module": "secret", "takes": "never"})
+    world.write(
+        "assignments/athens/test.yaml", "module: web\nenvironment: staging\nkeys-from: {key: web_athens}\n"
+    )
+    before = git(world.mesh, "status", "--porcelain")
+    result = CliRunner().invoke(cli, ["remove", "web@athens", "--repo", str(world.mesh)])
+    assert result.exit_code == 3 and "test@athens" in result.output
+    assert git(world.mesh, "status", "--porcelain") == before
