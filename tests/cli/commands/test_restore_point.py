@@ -175,7 +175,7 @@ def test_restore_resets_an_overridden_image_in_the_assignment(saved: World) -> N
     restore(saved)
 
     assert git(saved.mesh, "diff", "--name-only", "HEAD~") == file
-    assert open_mesh(saved.mesh).mesh.assignments[APP].images == {container: f"1.0@sha256:{'a' * 64}"}
+    assert open_mesh(saved.mesh).mesh.assignments[APP].images == {}, "it would equal the module's image"
     saved.deploy()
     saved.round()
     pull(saved)
