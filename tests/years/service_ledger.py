@@ -68,7 +68,9 @@ class Ledger:
     def write(self) -> None:
         """Store one more item in every running service."""
         world = self.house.world
-        now = world.pass_time(1)
+        # The time of a point includes the real seconds of its pull, so it can be ahead of this clock.
+        newest_point = max(self.house.point_times.values(), default=0)
+        now = world.pass_time(max(0, newest_point - world.now) + 1)
         for each in self.services.values():
             for application in self.running(each.name):
                 words = self._check_data(each, application) | {str(now)}
