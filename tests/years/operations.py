@@ -77,7 +77,10 @@ class Operations:
         end = self.world.now + days * DAY
         while self.world.now < end and not (until_all and self.had == OPERATIONS.keys()):
             possible = [name for name, targets in OPERATIONS.items() if targets(self)]
-            name = self.random.choice([each for each in possible if each not in self.had] or possible)
+            untried = [each for each in possible if each not in self.had]
+            if not untried and "resumes" not in self.had and "stops" in possible:
+                untried = ["stops"]  # the stopped service was removed before it could be resumed
+            name = self.random.choice(untried or possible)
             self.step(name, self.random.choice(OPERATIONS[name](self)))
             self.world.pass_time(self.random.randint(1, 2) * DAY)
             self.house.settle()
