@@ -8,9 +8,10 @@ import pytest
 
 from gitmesh.core.model.file_formats import render
 from tests.apps.browser import checked
-from tests.apps.bundled import module_folder
+from tests.apps.bundled import module_folder, read_module
 from tests.apps.processes import module_processes
 from tests.apps.scenarios.registry import AGE_IMAGES, push_image, push_manifest
+from tests.apps.wait import wait_until
 from tests.images.local_registry import describe_blob
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -166,3 +167,20 @@ def test_push_waits_for_the_clean_up_while_pulls_continue(registry):
         Timer(1, writing.close).start()
         checked(push.put(upload, params={"digest": describe_blob(b"late", "config")["digest"]}, data="late"))
         assert writing.closed
+
+
+def test_health_needs_the_writer_except_during_a_clean_up(registry):
+    command = read_module("registry")["containers"]["registry"]["health"]["command"]
+    locks = registry.folder / "data/run"
+
+    def is_healthy():
+        return registry.exec("registry", *command).status == 0
+
+    wait_until(is_healthy, within=30)
+    with (locks / "cleaning").open() as cleaning, (locks / "writing").open() as writing:
+        for each in (cleaning, writing):
+            fcntl.flock(each, fcntl.LOCK_EX)
+        assert is_healthy()
+        cleaning.close()  # the other lock keeps the writer from starting
+        assert not is_healthy()
+    wait_until(is_healthy, within=30)

@@ -31,6 +31,7 @@ containers:
     env: {OTEL_TRACES_EXPORTER: none}
     files:
       /opt/mesh/serve: {from: serve.sh}
+      /opt/mesh/health: {from: health.sh}
       # Neither process has a blob cache, which would still list the layers that the clean-up deletes.
       /etc/distribution/reader.yml:
         yaml:
@@ -53,7 +54,7 @@ containers:
             relativeurls: true
             draintimeout: 10m
     mounts: {/var/lib/registry: data}
-    health: {command: [test, -S, /var/lib/registry/run/reader.sock], within: 60s}
+    health: {command: [sh, /opt/mesh/health], within: 60s}
   # The registry listens only on sockets, so the logins also apply on the private port and the container network.
   gateway:
     image: docker.io/library/caddy:2.11.9@sha256:4851e54a46b206517c574821bb5cc67f170d2156041e9fbc4c9193b45e84a75b
