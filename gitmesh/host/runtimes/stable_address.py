@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from gitmesh.host.runtimes.unit_text import optional_shell_command
 
 LAST_ADDRESS = "$LAST_ADDRESS"
-"""The address options for `podman run`. systemd expands an unset variable to no argument."""
+"""The address options for `podman run`. systemd expands an empty variable to no argument."""
 _FOLDER = "/run/gitmesh/addresses"
 """The saved addresses. A reboot clears them, and all peers then resolve names again."""
 NET_ADDR_SET = 3
@@ -33,6 +33,7 @@ def stable_address_lines(podman: str, container: str, network: str) -> Iterator[
         f"it=$({podman} container inspect --format='{_OPTIONS}' {container} 2>/dev/null); "
         f'test -z "$it" || {{ mkdir -p {_FOLDER} && echo "LAST_ADDRESS=$it" >{file}; }}'
     )
+    yield "Environment", "LAST_ADDRESS="  # systemd warns about an unset variable; the file overrides this
     yield "EnvironmentFile", f"-{file}"
     yield "ExecStartPost", optional_shell_command(save_address)
     fix_bridge = (
