@@ -44,6 +44,7 @@ from gitmesh.host.runtimes.container_exec import AssignmentShellOpener, enter_co
 from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
+from gitmesh.host.runtimes.forced_stops import kill_notes, recording_kill
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
 from gitmesh.host.runtimes.guard.install import load_guard
 from gitmesh.host.runtimes.guard.port_rules import is_protected
@@ -316,7 +317,8 @@ class PodmanRuntime:
         self._clear_cache()
         unit = self._owner.service(assignment, container)
         manual_changes.record_own_stop(self._root, unit)
-        stop_container(unit)
+        with recording_kill(self._root, assignment, container, [each.id for each in instance]):
+            stop_container(unit)
         for each in instance:
             podman("rm", "--force", "--ignore", "--volumes", each.id)
             self._root.remove(f"{_RELOADED}/{each.id}")
@@ -600,8 +602,9 @@ class PodmanRuntime:
             self._units.catch_up(job_service_name(self._owner, filled.id, name), job.spec.schedule)
 
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
-        """Yield notes on manual unit changes and on image health checks that podman does not run."""
+        """Yield notes on manual unit changes, forced stops and image health checks that do not run."""
         yield from self._units.manual_change_notes(filled.id)
+        yield from kill_notes(self._root, filled.id, time.time())
         for name, container in filled.containers.items():
             instance = (
                 self._containers.find_running(filled.id, name) if container.spec.health == "image" else None

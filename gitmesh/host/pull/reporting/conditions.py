@@ -77,10 +77,13 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             )
     for outcome in summary.outcomes:
         if outcome.updating:
-            step = "serves until the new one is healthy" if outcome.deferred else "is finishing its requests"
-            yield PullFinding(
-                Condition(outcome.assignment, Reason.UPDATING, f"is updating: the old container {step}")
+            # Each message must stay true until the next pull has ended, which includes any slow stops.
+            step = (
+                "traffic switches once the new container is healthy, and then the old containers stop"
+                if outcome.deferred
+                else "the old container finishes its requests and stops"
             )
+            yield PullFinding(Condition(outcome.assignment, Reason.UPDATING, f"is updating: {step}"))
     for each in summary.failing:
         if each.rolled_back and each.rejected:
             yield _rejection_finding(each, summary.rejected_lines.get(each.assignment, ()))
