@@ -1,11 +1,13 @@
-"""Locate the data directories that ship with gitmesh."""
+"""Locate the data that ship with gitmesh."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 _PACKAGE = Path(__file__).resolve().parent
-ASSETS = ("schemas", "mesh-repo-template", "catalogue", "hooks")
+_MANUAL = ("docs/tutorial", "docs/how-to", "docs/concepts", "docs/reference", "docs/README.md")
+ASSETS = ("schemas", "mesh-repo-template", "catalogue", "hooks", *_MANUAL)
+"""The shipped directories and files. pyproject.toml lists them too."""
 
 
 def asset(name: str) -> Path:
@@ -16,6 +18,6 @@ def asset(name: str) -> Path:
     if name not in ASSETS:
         raise ValueError(f"unknown asset {name!r}; expected one of {', '.join(ASSETS)}")
     for base in (_PACKAGE / "_assets", _PACKAGE.parent):
-        if (base / name).is_dir():
+        if (base / name).exists():
             return base / name
-    raise FileNotFoundError(f"the {name} directory is missing from this gitmesh installation")
+    raise FileNotFoundError(f"{name} is missing from this gitmesh installation")

@@ -225,7 +225,7 @@ class Commands(click.Group):
         formatter.write(f"{self.get_short_help_str(sys.maxsize)}\n\n")
         with formatter.indentation():
             formatter.write_dl(list(EVERYDAY.items()))
-        formatter.write("\nRun `gitmesh help COMMAND` for details, or `gitmesh help --all` for the rest.\n")
+        formatter.write("\nMore: `gitmesh help COMMAND`, `gitmesh help --all`, `gitmesh help topics`.\n")
 
     def get_full_help(self, ctx: click.Context) -> str:
         """Return the help with every command, the global options and the exit codes."""
@@ -255,7 +255,8 @@ class Commands(click.Group):
 def cli() -> None:
     """Deploy services to Linux machines from git.
 
-    Run `gitmesh help COMMAND` for the options of a command and an example.
+    Run `gitmesh help COMMAND` for the options of a command and an example, or `gitmesh help topics` for the
+    manual.
 
     Exit codes: 0 success, 1 failure, 2 usage error, 3 change refused, 75 stale or rejected deployment, 130
     interrupted.

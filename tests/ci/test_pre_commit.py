@@ -185,6 +185,7 @@ def test_pre_commit_installs_the_projects_own_hook(mesh: Path, tmp_path: Path) -
     clone.mkdir()
     for name in (*names, ".pre-commit-hooks.yaml"):
         copy = shutil.copytree if (PROJECT / name).is_dir() else shutil.copy
+        (clone / name).parent.mkdir(exist_ok=True)
         copy(PROJECT / name, clone / name)
     git(clone, "init", "-q", "-b", "main")
     git(clone, "add", "-A")

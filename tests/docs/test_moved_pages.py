@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from gitmesh.explain.manual import find_topic
 from tests.real import PROJECT, require
 from tests.years.released_programs import REVISIONS
 from tools import docs_site
@@ -28,6 +29,7 @@ def test_pages_that_a_release_cites_lead_somewhere(release):
     pages = {each.removeprefix("docs/") for each in cited if "/decisions/" not in each}
     assert pages
     assert {each for each in pages if not (DOCS / each).exists()} <= set(docs_site.moved_pages(DOCS))
+    assert [each for each in pages if "development/" not in each and not find_topic(f"docs/{each}")] == []
 
 
 def test_site_redirects_moved_pages_to_the_table(tmp_path):

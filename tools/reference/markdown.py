@@ -1,13 +1,13 @@
 """Markdown that renders the same on a forge and in MkDocs."""
 
-import re
 from collections.abc import Iterable, Sequence
+
+from gitmesh.explain.manual import anchor_of
 
 
 def heading_link(heading: str) -> str:
     """Return a link to a heading on the same page."""
-    anchor = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
-    return f"[{heading}](#{anchor})"
+    return f"[{heading}](#{anchor_of(heading)})"
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

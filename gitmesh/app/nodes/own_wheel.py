@@ -40,13 +40,14 @@ def _wheel_files() -> Iterator[tuple[str, bytes, int]]:
     folders = {"gitmesh": Path(gitmesh.__file__).parent}
     folders |= {f"gitmesh/_assets/{name}": asset(name) for name in ASSETS}
     for prefix, folder in folders.items():
-        for file in sorted(folder.rglob("*")):
+        for file in sorted(folder.rglob("*")) if folder.is_dir() else [folder]:
             path = file.relative_to(folder)
-            if f"{prefix}/{path}" == COMMIT_FILE:
+            name = (prefix / path).as_posix()
+            if name == COMMIT_FILE:
                 continue
             if file.is_file() and not {"__pycache__", "_assets"}.intersection(path.parts):
                 mode = 0o100755 if file.stat().st_mode & 0o100 else 0o100644  # independent of the umask
-                yield f"{prefix}/{path.as_posix()}", file.read_bytes(), mode
+                yield name, file.read_bytes(), mode
     yield COMMIT_FILE, read_commit().encode(), 0o100644
     for name in ("METADATA", "entry_points.txt"):
         yield f"{_DIST_INFO}/{name}", (distribution("gitmesh").read_text(name) or "").encode(), 0o100644

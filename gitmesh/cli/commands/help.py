@@ -1,19 +1,66 @@
-"""`gitmesh help`: the same page as `gitmesh COMMAND --help`, or the list of all commands."""
+"""`gitmesh help`: a command's help, a page of the manual, or the list of either."""
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Sequence
+from io import StringIO
+from itertools import groupby
+from shutil import get_terminal_size
+
 import click
 
-from gitmesh.app.errors import UsageError
-from gitmesh.cli.main import Commands
+from gitmesh.app.errors import UsageError, did_you_mean
+from gitmesh.cli.main import HINTS, Commands
+from gitmesh.cli.output.terminal import supports_colour
+from gitmesh.explain.manual import GUIDE_SUFFIX, HelpTopic, anchor_of, find_topic, topics
+from gitmesh.report import page
+
+_LIST = "topics"
 
 
-@click.command("help", epilog="Example: gitmesh help node add")
-@click.argument("names", nargs=-1, metavar="[COMMAND]…")
+def _complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Complete commands and topics, and then their subcommands or sections."""
+    root, typed = ctx.find_root(), ctx.params.get("names") or ()
+    if typed and (found := find_topic(typed[0])):
+        words = [] if typed[1:] else list(found[0].sections())
+    else:
+        command: click.Command | None = root.command
+        for name in typed:
+            command = command.get_command(root, name) if isinstance(command, click.Group) else None
+        words = command.list_commands(root) if isinstance(command, click.Group) else []
+        words += [] if typed else [_LIST, *topics()]
+    return [each for each in words if each.startswith(incomplete)]
+
+
+@click.command("help", epilog="Example: gitmesh help tls without-open-ports")
+@click.argument("names", nargs=-1, metavar="[COMMAND… | TOPIC [SECTION]]", shell_complete=_complete)
 @click.option("--all", "show_all", is_flag=True, help="List every command, grouped by task.")
 def help_(names: tuple[str, ...], show_all: bool) -> None:
-    """Show the help for a command, or list all commands."""
+    """Show the help for a command, or a page of the manual.
+
+    `gitmesh help topics` lists the pages. A SECTION is one of the page's headings, with spaces or hyphens.
+    If a page is named like a command, its topic ends in `-guide`.
+
+    A page is formatted in a terminal, where a long one opens in $PAGER. In a pipe, it is plain Markdown.
+    """
+    if names == (_LIST,):
+        _print_paged(_list_topics())
+    elif names and (found := find_topic(names[0])):
+        topic, section = found
+        _print_topic(topic, anchor_of(" ".join(names[1:])) or section)
+    else:
+        _print_command_help(names, show_all)
+
+
+def _print_command_help(names: Sequence[str], show_all: bool) -> None:
     ctx = click.get_current_context().find_root()
+    assert isinstance(ctx.command, Commands)
+    commands = ctx.command.list_commands(ctx)
+    if names and names[0] not in (*commands, *HINTS):
+        hint = did_you_mean(names[0], [*commands, _LIST, *topics()])
+        message = f"unknown command or topic `{names[0]}`{hint}\nto list the topics: gitmesh help {_LIST}"
+        raise UsageError(message, "gitmesh help --all")
     for name in names:
         if not isinstance(ctx.command, click.Group):
             raise UsageError(f"`{ctx.command_path}` has no subcommands", f"{ctx.command_path} --help")
@@ -24,3 +71,34 @@ def help_(names: tuple[str, ...], show_all: bool) -> None:
         click.echo(ctx.command.get_full_help(ctx))
     else:
         click.echo(ctx.get_help())
+    if len(names) == 1 and (guide := names[0] + GUIDE_SUFFIX) in topics():
+        click.echo(f"\nFor the guide, run `gitmesh help {guide}`.", err=True)
+
+
+def _list_topics() -> str:
+    formatter = click.get_current_context().make_formatter()
+    width = max(map(len, topics()))
+    formatter.write("Run `gitmesh help TOPIC [SECTION]` to read a page.\n")
+    for group, members in groupby(topics().values(), lambda each: each.group):
+        with formatter.section(group):
+            formatter.write_dl([(each.name.ljust(width), each.title) for each in members])
+    return formatter.getvalue()
+
+
+def _print_topic(topic: HelpTopic, section: str) -> None:
+    if section and section not in (sections := list(topic.sections())):
+        hint = did_you_mean(section, sections)
+        raise UsageError(f"`{topic.name}` has no section `{section}`{hint}", f"gitmesh help {topic.name}")
+    text = topic.read(section)
+    if supports_colour(sys.stdout):
+        formatted = StringIO()
+        page.show(text, formatted, get_terminal_size().columns)
+        text = formatted.getvalue()
+    _print_paged(text)
+
+
+def _print_paged(text: str) -> None:
+    if sys.stdout.isatty() and text.count("\n") >= get_terminal_size().lines:
+        click.echo_via_pager(text.rstrip("\n"))
+    else:
+        click.echo(text, nl=False)

@@ -62,7 +62,7 @@ def find_restore_command(message: str, assignment: str) -> str | None:
 
 def has_command_for_node(message: str, node: str) -> bool:
     """Return whether a message contains a gitmesh command with `node` in its arguments."""
-    return re.search(rf"\bgitmesh [a-z][^;:,`]*\b{re.escape(node)}\b", message) is not None
+    return re.search(rf"\bgitmesh (?!help )[a-z][^;:,`]*\b{re.escape(node)}\b", message) is not None
 
 
 def find_assignments(message: str) -> list[str]:

@@ -74,7 +74,8 @@ def test_page_is_formatted_on_terminal() -> None:
     text = re.sub("\x1b\\[[0-9;]*m", "", shown.getvalue())
     assert "\x1b[" in shown.getvalue() and "```" not in text
     assert "# assignments/delphi/postgres.yaml" in text and "Rule: B4" in text
-    assert max(map(len, text.splitlines())) <= 80
+    code = "".join(explain.page("ambiguous-provider").split("```")[1::2])
+    assert [line for line in text.splitlines() if len(line) > 80 and line.strip() not in code] == []
 
 
 def test_accepts_code_as_printed_in_reports() -> None:
