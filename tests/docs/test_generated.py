@@ -37,7 +37,7 @@ def test_command_reference_does_not_depend_on_the_terminal(monkeypatch: pytest.M
 
 
 def test_every_described_key_is_in_the_configuration_reference() -> None:
-    page = render("configuration.md").replace("<br>", "\n")
+    page = render("configuration.md")
     descriptions = [
         value["description"]
         for kind in validate.KINDS
@@ -47,7 +47,11 @@ def test_every_described_key_is_in_the_configuration_reference() -> None:
         if isinstance(value, dict) and "description" in value
     ]
     assert descriptions
-    assert [each for each in descriptions if each not in page] == []
+    assert [each for each in descriptions if " ".join(each.split()) not in page] == []
+
+
+def test_configuration_reference_has_no_table_to_scroll_on_a_phone() -> None:
+    assert not re.search(r"(?m)^\|", render("configuration.md"))
 
 
 def test_navigation_follows_the_headings_of_the_index() -> None:

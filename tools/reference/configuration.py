@@ -2,12 +2,12 @@
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
 from gitmesh.repo.yaml import validate
-from tools.reference.markdown import heading_link, table
+from tools.reference.markdown import heading_link
 
 Schema = dict[str, Any]
 
@@ -59,9 +59,10 @@ def blocks() -> Iterator[str]:
     remaining = dict(_SECTIONS)
     for title, schema in files.items():
         file = _SchemaFile(schema)
-        yield from file.section(f"## {title}", schema)
-        for name in [each for each in remaining if each in schema.get("$defs", {})]:
-            yield from file.section(f"### {remaining.pop(name)}", schema["$defs"][name])
+        parts = {name: remaining.pop(name) for name in list(remaining) if name in schema.get("$defs", {})}
+        yield from file.section(f"## {title}", schema, parts.values())
+        for name, part in parts.items():
+            yield from file.section(f"### {part}", schema["$defs"][name])
 
 
 def _section_title(schema: Schema) -> str | None:
@@ -75,19 +76,22 @@ class _SchemaFile:
 
     root: Schema
 
-    def section(self, heading: str, schema: Schema) -> Iterator[str]:
+    def section(self, heading: str, schema: Schema, subsections: Iterable[str] = ()) -> Iterator[str]:
         yield heading
         yield schema["description"]
-        yield table(("Key", "Type", "Description"), self._rows(schema, ""))
+        yield " · ".join(map(heading_link, subsections))
+        yield "\n".join(self._entries(schema, ""))
 
-    def _rows(self, schema: Schema | bool, prefix: str) -> Iterator[tuple[str, str, str]]:
+    def _entries(self, schema: Schema | bool, prefix: str) -> Iterator[str]:
+        """Yield a list item for each key. A table's descriptions would not fit on a phone."""
         for form in self._forms(schema):
             for key, value in form.get("properties", {}).items():
-                required = " (required)" if key in form.get("required", ()) else ""
-                yield f"`{prefix}{key}`{required}", self._type(value), self._description(value)
-                yield from self._rows(value, f"{prefix}{key}.")
+                required = "; required" if key in form.get("required", ()) else ""
+                description = " ".join(self._description(value).split())
+                yield f"- **`{prefix}{key}`** ({self._type(value)}{required}): {description}"
+                yield from self._entries(value, f"{prefix}{key}.")
             for keyword in ("additionalProperties", "items"):
-                yield from self._rows(form.get(keyword, False), f"{prefix}*.")
+                yield from self._entries(form.get(keyword, False), f"{prefix}*.")
 
     def _forms(self, schema: Schema | bool) -> Iterator[Schema]:
         """Yield a schema and all its alternatives, without entering other sections."""
