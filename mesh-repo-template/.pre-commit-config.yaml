@@ -1,5 +1,5 @@
 # Run `pre-commit install` to check every commit with the locally installed gitmesh. To use the version that your nodes
-# run, specify its repository and commit here instead (see gitmesh's docs/how-to/git-hosts.md).
+# run, specify its repository and commit here instead (see `gitmesh help git-hosts`).
 repos:
   - repo: local
     hooks:

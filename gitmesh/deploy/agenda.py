@@ -301,7 +301,7 @@ class Reviewer(Struct, frozen=True):
             raise UnsignableError(
                 "this mesh approves changes by merging: the controller signs main\n"
                 "To require operator approvals, see "
-                "docs/how-to/manage-operators.md#require-multiple-approvals",
+                "`gitmesh help manage-operators require-multiple-approvals`",
                 "gitmesh trust show",
             )
         if not self._may_sign(root.roles.approver):

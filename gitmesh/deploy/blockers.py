@@ -188,5 +188,5 @@ def describe_lost_vault(root: Root) -> str:
     return (
         f"trust root {root.version} would put the vault on a machine that was revoked or replaced "
         f"({root.roles.vault.node}); name the current vault or another one in the next trust root, and move "
-        "the seat there (docs/how-to/recover-vault.md)"
+        "the seat there (see `gitmesh help recover-vault`)"
     )

@@ -24,7 +24,7 @@ SEAT_EFFECTS = {
 """The operations that are blocked without each seat's holder."""
 _MANUAL_STEPS = {
     _GIT: "# first restore the repository from a backup: a clone lacks the vault's secrets",
-    _CONTROLLER: "# the controller needs a new key: docs/how-to/lost-keys.md",
+    _CONTROLLER: "# the controller needs a new key; see `gitmesh help lost-keys`",
 }
 """The recovery steps that no command in a clone can perform, by seat."""
 
@@ -170,13 +170,13 @@ def move_steps(loss: Loss) -> list[str]:
 
 def replace_steps(loss: Loss) -> list[str]:
     """Return the commands that replace the lost node under the same name. `#` lines are manual steps."""
-    page = "docs/how-to/disaster-recovery.md#replace-a-node"
+    page = "`gitmesh help disaster-recovery replace-a-node`"
     if _VAULT in loss.seats:
-        page = "docs/how-to/disaster-recovery.md#replace-the-genesis-node"
+        page = "`gitmesh help disaster-recovery replace-the-genesis-node`"
     first = [_MANUAL_STEPS[each] for each in _MANUAL_STEPS if each in loss.seats]
     if _GIT in loss.seats or _VAULT in loss.seats:
-        guide = "docs/how-to/disaster-recovery.md#restore-the-first-node"
-        first.insert(0, f"# with backups, see `gitmesh recover` in {guide}. Otherwise:")
+        guide = "`gitmesh help disaster-recovery restore-the-first-node`"
+        first.insert(0, f"# with backups, use `gitmesh recover` (see {guide}). Otherwise:")
     return [
         *first,
         f"gitmesh node replace {loss.node}",

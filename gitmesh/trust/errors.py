@@ -50,7 +50,7 @@ class VerificationReason(StrEnum):
     """An answer violates its contract."""
 
 
-RESTORE_GUIDE = "docs/how-to/restore-git-host.md"
+RESTORE_GUIDE = "`gitmesh help restore-git-host`"
 """The page that explains whether a rollback is a restored backup or an attack."""
 
 

@@ -41,7 +41,7 @@ def readmission_warnings(earlier: Sequence[Root], root: Root, people: People) ->
     if root.roles.vault != renamed and _vault_keys(root) & _vault_keys(before):
         yield (
             "the new vault reuses a key of the old vault. If that key was stolen, "
-            "move /etc/gitmesh/vault aside on the node and start again: docs/how-to/recover-vault.md"
+            "move /etc/gitmesh/vault aside on the node and start again; see `gitmesh help recover-vault`"
         )
 
 

@@ -274,7 +274,7 @@ def _verify_deploy(
         if deploy.root_version < root.version:
             message += (
                 "; if the git host was restored or the mesh was recreated, "
-                "see docs/how-to/disaster-recovery.md"
+                "see `gitmesh help disaster-recovery`"
             )
         raise VerificationError(VerificationReason.ROOT, message)
     return deploy, digest

@@ -60,7 +60,7 @@ from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
 from gitmesh.vault.store_update import StoreUpdate
 
-_RECOVERY_HINT = "see docs/how-to/recover-vault.md"
+_RECOVERY_HINT = "see `gitmesh help recover-vault`"
 _OVERTAKEN = "a newer deploy was published during this pull; the vault will process it in the next pull"
 
 

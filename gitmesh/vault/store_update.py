@@ -204,7 +204,7 @@ class StoreUpdate:
         ):
             self.contents.remarks.append(
                 f"{secret} has a new value, and the vault keeps the previous one; if existing data needs "
-                "the previous value, see docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"
+                "the previous value, see `gitmesh help secrets recover-a-key-that-was-replaced-by-mistake`"
             )
 
     def _values_to_retain(self, secret: str, last: StoredValue | None) -> tuple[Secret, ...]:

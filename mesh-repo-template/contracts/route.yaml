@@ -13,7 +13,7 @@ asks:
     propertyNames: {type: string, format: url-path, minLength: 2}
     additionalProperties: {type: string, pattern: '[a-z0-9.-]+:[0-9]+'}
     default: {}
-  # A module may set defaults for these options: see docs/how-to/routes.md.
+  # A module may set defaults for these options: see `gitmesh help routes`.
   aliases:       {type: array, items: {type: string, format: host-pattern}, default: [], from: operator}
   redirects:     {type: array, items: {type: string, format: host-pattern}, default: [], from: operator}
   path:          {type: string, format: url-path, default: '', from: operator}

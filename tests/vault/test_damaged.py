@@ -82,7 +82,7 @@ def test_damaged_derived_files_are_regenerated(world: World, damage: str) -> Non
 def test_damaged_key_points_to_the_recovery_guide(world: World, key: str) -> None:
     file = world.root("delphi") / "etc/gitmesh/vault" / key
     file.write_bytes(b"")
-    assert "docs/how-to/recover-vault.md" in full_pull_output(world)
+    assert "gitmesh help recover-vault" in full_pull_output(world)
     file.unlink()
     file.mkdir()
     assert "did not run" in full_pull_output(world)

@@ -110,9 +110,9 @@ def test_vault_recovers_a_key_from_its_node(lived: Year) -> None:
     pull_rounds(lived, 1)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     assert secrets(lived, "sparta") == had
-    assert "try: gitmesh vault recover" in status(
+    assert "try: gitmesh vault recover" in status(lived) and "recover-vault recover-newer-secrets" in status(
         lived
-    ) and "recover-vault.md#recover-newer-secrets" in status(lived)
+    )
     recover_newer_secrets(lived)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     # The vault can now deliver the key to a node that lost its state.

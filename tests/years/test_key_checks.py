@@ -102,7 +102,7 @@ def provoke_key_mismatch(lived: Year, how: str, *, early: bool = False, signed: 
     if "try: gitmesh vault recover" in status(lived):  # cannot recover a key whose id changed
         recover(lived)
     output = " ".join(lived.house.states()[id_]["why"])
-    assert "differs from the one that notes@sparta" in output and "#recover-newer-secrets" in output, status(
+    assert "differs from the one that notes@sparta" in output and "recover-newer-secrets" in output, status(
         lived
     )
     assert not list(lived.world.root("delphi").glob("run/gitmesh/secrets/notes*"))
@@ -307,7 +307,7 @@ def test_accidentally_replaced_key_is_recovered(lived: Year, how: str) -> None:
             assert "existing data may need" in house.run("hand", key, "--file", str(file))
             assert "existing data may need" in house.run("plan")
             house.merge("the wrong file")
-    assert f"{key} has a new value" in status(lived) and "how-to/secrets.md" in status(lived)
+    assert f"{key} has a new value" in status(lived) and "gitmesh help secrets" in status(lived)
 
     world.edit("assignments/athens/notes.yaml", ["fresh"], False)
     world.edit(module, ["requires", "key"], handed)

@@ -141,7 +141,7 @@ def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
     )
     assert "`gitmesh pull --upgrade postgres` on sparta" in status_message(lived, "postgres@sparta")
     asked = ("pull", "--root", str(lived.world.root("sparta")), "--upgrade")
-    assert "manually (docs/how-to/upgrade-database.md" in house.run(*asked, "postgres", expect=(1,)), (
+    assert "gitmesh help upgrade-database" in house.run(*asked, "postgres", expect=(1,)), (
         "it runs no containers"
     )
     assert "postgres" in house.run(*asked, "postgrse", expect=(2,))

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from gitmesh import explain
 from gitmesh.core.model.refusal import Code
+from gitmesh.explain.manual import CITATION, topics
 from tools.reference.markdown import heading_link, table
 
 
@@ -37,6 +38,13 @@ def reason_blocks() -> Iterator[str]:
 
 
 def _as_section(page: str) -> str:
-    """Lower a page's headings by one level and turn its manual paths into links."""
+    """Lower a page's headings by one level and turn its citations into links."""
     section = "#" + page.strip().replace("\n## ", "\n### ")
-    return re.sub(r"\bdocs/([\w/-]+\.md)", r"[\1](../\1)", section)
+    return CITATION.sub(_as_link, section)
+
+
+def _as_link(citation: re.Match[str]) -> str:
+    topic, section = topics().get(citation[1]), citation[2]
+    if topic is None:  # the help of a command
+        return citation[0]
+    return f"[{topic.title}](../{topic.path}{f'#{section}' if section else ''})"

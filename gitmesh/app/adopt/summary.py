@@ -102,9 +102,9 @@ def next_steps(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: st
             "running and no data is moved"
         )
         yield f"when you are ready to switch, run on {node}: {take_over}"
-        yield "this recreates each container once, with its existing data (docs/how-to/adopt-containers.md)"
+        yield "this recreates each container once, with its data (see `gitmesh help adopt-containers`)"
     for module in copied:
         yield (
             f"once {module}@{node} is deployed, `gitmesh status` prints the command that stops the old "
-            "containers and copies the database (docs/how-to/adopt-containers.md)"
+            "containers and copies the database (see `gitmesh help adopt-containers`)"
         )

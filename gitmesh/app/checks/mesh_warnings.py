@@ -117,7 +117,7 @@ def _replay_warning(path: str) -> Refusal:
             Fix("supply the earlier value again", f"gitmesh hand {name}"),
             Fix(
                 "if you no longer have the value, see "
-                "docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"
+                "`gitmesh help secrets recover-a-key-that-was-replaced-by-mistake`"
             ),
         ),
     )

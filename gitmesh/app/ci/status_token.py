@@ -72,5 +72,5 @@ def _find_controller_job(checkout: Checkout) -> tuple[str, str, str]:
                 return id_, path, name
     raise CommandError(
         "deployment statuses need a controller on a node, but none holds `mesh-controller`\n"
-        "see docs/how-to/ci.md"
+        "see `gitmesh help ci`"
     )

@@ -159,7 +159,7 @@ def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
         return close_command(disposable.of)
     requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
     if requirement is not None and requirement.contract == "secret":
-        return "needs the vault, which can be moved but not removed (docs/how-to/recover-vault.md)"
+        return "needs the vault, which can be moved but not removed (see `gitmesh help recover-vault`)"
     if requirement is not None and requirement.seat is not None:
         return f"give the seat `{requirement.seat}` to another assignment"
     pin, assignment = f"gitmesh pin {consumer} {name} PROVIDER", mesh.assignments[consumer]

@@ -14,7 +14,7 @@ from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.root import merge_approves
 
 APPLICATION_WORKFLOW = "application-workflow.yml"
-_GUIDE = "docs/how-to/preview-ci.md"
+_GUIDE = "`gitmesh help preview-ci`"
 _RUNNERS = {"github": "ubuntu-latest", "gitea": "gitmesh-previews"}
 """Labels by forge. On a shared Gitea runner, a job that builds images could read the other jobs' secrets."""
 
@@ -25,7 +25,7 @@ def requests_repository(origin: Forge) -> Forge:
 
 def find_preview_obstacle(checkout: Checkout, origin: Forge, ci: PreviewCi) -> str | None:
     """Return why CI cannot safely deploy previews to this mesh, and the fix."""
-    separate = f"remove `previews.ci` from mesh.yaml, and use a separate preview mesh ({_GUIDE})"
+    separate = f"remove `previews.ci` from mesh.yaml, and use a separate preview mesh (see {_GUIDE})"
     if origin.kind not in _RUNNERS:
         return f"only on GitHub and Gitea can gitmesh limit a CI credential to previews\n{separate}"
     if roots := root_chain(checkout.files):
@@ -81,7 +81,7 @@ def manual_preview_steps(requests: Forge, ci: PreviewCi) -> list[str]:
     if requests.kind == "gitea":
         steps.append(f"register a runner with the label {_RUNNERS['gitea']} for only that repository")
         steps.append("register the application's runner for only its own repository, on another machine")
-    return [*steps, f"copy its {APPLICATION_WORKFLOW} to the application's repository ({_GUIDE})"]
+    return [*steps, f"copy its {APPLICATION_WORKFLOW} to the application's repository (see {_GUIDE})"]
 
 
 def _image_repository(module: Module) -> str:

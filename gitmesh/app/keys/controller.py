@@ -67,7 +67,7 @@ def load_controller(
         raise CommandError(
             f"the controller key {key} does not exist\n"
             "genesis created the key on the node that holds `mesh-vault`; if it is lost, see "
-            "docs/how-to/lost-keys.md",
+            "`gitmesh help lost-keys`",
             "gitmesh deploy --key FILE",
         ) from None
     if not url:

@@ -23,7 +23,7 @@ from gitmesh.core.model.hostname import LOCAL_SUFFIXES
 from gitmesh.core.model.wireguard import PRIVATE_NETWORKS
 from gitmesh.trust.secret import Secret
 
-DNS_CHALLENGE_GUIDE = "docs/how-to/tls.md#without-open-ports"
+DNS_CHALLENGE_GUIDE = "`gitmesh help tls without-open-ports`"
 
 
 class DnsAccount(Struct, frozen=True):

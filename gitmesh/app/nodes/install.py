@@ -206,7 +206,7 @@ def _apt_obstacles(survey: Survey) -> Iterator[Obstacle]:
     if survey.one("package-manager"):
         yield Obstacle(
             f"the machine runs {survey.one('system') or 'an unknown system'}, which has no apt",
-            f"use {_SUITABLE_SYSTEMS}, or set it up manually: docs/how-to/manual-setup.md",
+            f"use {_SUITABLE_SYSTEMS}, or set it up manually (see `gitmesh help manual-setup`)",
         )
     elif survey.one("apt") and survey.one("user") == "0":
         problem = f"the machine cannot reach its package repositories: {survey.one('apt')}"

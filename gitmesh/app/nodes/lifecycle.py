@@ -214,8 +214,8 @@ def draft_replacement(checkout: Checkout, name: str, host: str | None) -> NodeFi
     if any(each.node == name and "mesh-git" in each.holds for each in checkout.mesh.assignments.values()):
         warn(
             f"warning: {name} hosts the mesh repository; if that is lost too, you cannot push this "
-            "change\n  in that case, rebuild the node with `gitmesh recover` instead: "
-            "docs/how-to/disaster-recovery.md#restore-the-first-node"
+            "change\n  in that case, rebuild the node with `gitmesh recover` instead; see "
+            "`gitmesh help disaster-recovery restore-the-first-node`"
         )
     # The old keys stay in the file because they record the epoch. Nothing trusts them once revoked.
     file = file.put({"state": "revoked"})

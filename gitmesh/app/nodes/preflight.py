@@ -46,9 +46,9 @@ UNDO_ARCHIVE = f"/{ETC}/undone.tar"
 _LOCAL_SUFFIXES = (".home.arpa", ".internal", ".local")
 """Suffixes of names for which Caddy uses its own certificate authority."""
 _WEB_PORTS = (80, 443)
-PLATFORMS_DOC = "docs/reference/node-settings.md#tested-platforms"
+PLATFORMS_DOC = "`gitmesh help node-settings tested-platforms`"
 _TESTED_PLATFORMS = ("debian 12 on x86_64", "debian 13 on x86_64")
-_RESTORE_DOC = "docs/how-to/disaster-recovery.md#restore-the-first-node"
+_RESTORE_DOC = "`gitmesh help disaster-recovery restore-the-first-node`"
 
 IPV6_SURVEY = f"""{PRINT_PUBLIC_ADDRESS}
 {UFW_IS_ENABLED} || ip6tables -S FORWARD | sed -n 's/^-P FORWARD DROP/ipv6-forwarding dropped/p'"""
@@ -201,7 +201,7 @@ def port_conflicts(survey: Survey, proxy_port: int | None, alternative: str) -> 
         if _is_port_taken(survey, port) and not survey.one("root"):
             fix = f"find the process and stop it: ss -ltnp sport {port}"
             if not proxy_port:
-                fix += f"\n  or, {alternative} ({GUIDE})"
+                fix += f"\n  or, {alternative} (see {GUIDE})"
             yield Obstacle(f"port {port} is already in use", fix)
 
 
@@ -210,7 +210,7 @@ def machine_conflicts(survey: Survey) -> Iterator[Obstacle]:
     if (home := survey.one("git-home")) not in ("", GIT_HOME):
         yield Obstacle(
             f"the machine already has a `git` account, with home directory {home}",
-            "set it up manually: docs/how-to/manual-setup.md",
+            "set it up manually (see `gitmesh help manual-setup`)",
         )
     if survey.one("user") != "0":
         return
@@ -360,7 +360,7 @@ def _certificate_warnings(first: FirstMachine) -> Iterator[str]:
     elif not first.is_local and any(map(is_private_address, addresses)):
         yield (
             "certificate authorities cannot reach a private address: unless your router forwards ports 80 "
-            f"and 443, pass --dns-provider ({DNS_CHALLENGE_GUIDE})"
+            f"and 443, pass --dns-provider (see {DNS_CHALLENGE_GUIDE})"
         )
 
 

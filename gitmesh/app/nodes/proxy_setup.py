@@ -7,7 +7,7 @@ from ipaddress import ip_network
 from gitmesh.core.model.behind_proxy import proxy_port
 from gitmesh.core.model.mesh import Mesh
 
-GUIDE = "docs/how-to/tls.md#behind-nginx-or-a-tunnel"
+GUIDE = "`gitmesh help tls behind-nginx-or-a-tunnel`"
 _SERVER_ADDRESS = "SERVER_ADDRESS"
 """Only the operator knows a remote proxy's path. The public address could send HTTP across the internet."""
 _NGINX = """\

@@ -25,7 +25,7 @@ from gitmesh.trust.secret import Secret
 from gitmesh.vault.generate import generate_secret
 
 _FAILURES = (ProtocolBreachError, BackendDownError, BackendTimeoutError, RejectedError)
-_FIX = "fix the program or its test server; docs/reference/adapters.md#exec describes the protocol"
+_FIX = "fix the program or its test server; `gitmesh help adapters exec` describes the protocol"
 
 
 class TrialStep(Struct, frozen=True):

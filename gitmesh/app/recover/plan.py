@@ -57,7 +57,7 @@ from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.mesh_archive import BUNDLE
 from gitmesh.vault.sops import SopsReadError
 
-GUIDE = "docs/how-to/disaster-recovery.md"
+_RESTIC_GUIDE = "`gitmesh help disaster-recovery recover-with-plain-restic`"
 
 
 class RecoverOptions(Struct, frozen=True, kw_only=True):
@@ -157,13 +157,13 @@ def prepare_takeover(
     if checkout.mesh.backup:
         raise UsageError(f"this mesh has backups\npass their URL instead: {checkout.mesh.backup.url}")
     if {_origin_name(checkout), _git_node(checkout)} & {*options.lost}:
-        raise RefusedError("without backups, restore git first\nsee docs/how-to/restore-git-host.md")
+        raise RefusedError("without backups, restore git first\nsee `gitmesh help restore-git-host`")
     _check_root_keys([load_signer(each).public_text for each in options.keys], checkout)
     survey = survey_first_node(options.host, "")
     if not (survey.is_node() and options.lost):
         raise UsageError(
             "without backups, pass the vault's running node as HOST and the controller's node with --lost\n"
-            f"if the vault is lost too, see {GUIDE}#replace-the-genesis-node"
+            "if the vault is lost too, see `gitmesh help disaster-recovery replace-the-genesis-node`"
         )
     refuse_obstacles(list(_release_obstacles(survey)))
     _check_runs_vault(survey, checkout)
@@ -205,7 +205,7 @@ def _check_takeover(plan: RecoveryPlan, checkout: Checkout) -> None:
     if plan.hosts_git and not (keys and keys.git):
         raise RefusedError(
             f"{plan.node} has no SSH key for git, so it cannot use the built-in git host\n"
-            f"restore the repository elsewhere: {GUIDE}#recover-with-plain-restic"
+            f"restore the repository elsewhere; see {_RESTIC_GUIDE}"
         )
 
 
@@ -274,7 +274,7 @@ def _plan(
         if (holder := node_of(resolution.record.holders.get(seat, ""))) in survivors:
             raise RefusedError(
                 f"the new git host needs the seat `{seat}`, which cannot leave the active node {holder}\n"
-                f"shut it down and pass --lost {holder}, or see {GUIDE}#recover-with-plain-restic"
+                f"shut it down and pass --lost {holder}, or see {_RESTIC_GUIDE}"
             )
     if not (is_intact or mesh.nodes[node].wireguard or options.address):
         raise UsageError(

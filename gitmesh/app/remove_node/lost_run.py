@@ -35,8 +35,8 @@ from gitmesh.core.model.transfer import Storage
 from gitmesh.core.resolve.backups import dumped_requirements
 from gitmesh.report.safe import safe
 
-_RECOVERY_GUIDE = "docs/how-to/disaster-recovery.md"
-LOST_NODE_GUIDE = f"{_RECOVERY_GUIDE}#remove-a-lost-node"
+_RECOVERY_GUIDE = "`gitmesh help disaster-recovery`"
+LOST_NODE_GUIDE = "`gitmesh help disaster-recovery remove-a-lost-node`"
 
 
 class LostNodeRemoval(Struct, kw_only=True, dict=True):

@@ -78,7 +78,7 @@ class NodeRemoval(Struct, kw_only=True):
         if has_left or removal.roles != removal.at_start().roles:
             raise RefusedError(
                 f"it is too late to cancel, because main moves the roles of {self.old}, or it has left\n"
-                "finish the removal, or see docs/how-to/replace-server.md#if-something-fails"
+                "finish the removal, or see `gitmesh help replace-server if-something-fails`"
             )
         for kind in (RemovalCommit.SERVICES, RemovalCommit.ROLES, RemovalCommit.RETIREMENT):
             if proposal := self._commits.find_proposal(kind):
@@ -102,7 +102,7 @@ class NodeRemoval(Struct, kw_only=True):
         if removal.new and removal.checkout.mesh.nodes[removal.new].state == "revoked":
             raise RefusedError(
                 f"{removal.new} has left the mesh, so it cannot take over\n"
-                "see docs/how-to/replace-server.md#if-something-fails",
+                "see `gitmesh help replace-server if-something-fails`",
                 f"gitmesh node remove {self.old} --cancel",
             )
         self._role_move(removal).check_keys()

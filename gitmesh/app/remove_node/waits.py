@@ -39,7 +39,7 @@ class RemovalWaits(Struct, frozen=True):
     folder: Path
     minutes: int
     on_waiting: Callable[[str], None]
-    guide: str = "docs/how-to/replace-server.md#if-something-fails"
+    guide: str = "`gitmesh help replace-server if-something-fails`"
 
     def require_approval(self) -> None:
         if OperatorClone(self.folder).git("ls-remote", "origin", MOVED_REF):

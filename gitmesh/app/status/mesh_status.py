@@ -683,5 +683,5 @@ def _describe_deploy_conflict(report: Report, head: Head) -> str:
     if not report.stale or report.stale == NODE_LEFT:
         return ""
     codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
-    page = f": {RESTORE_GUIDE}" if has_verification_code(report.stale, *codes) else ""
+    page = f"; see {RESTORE_GUIDE}" if has_verification_code(report.stale, *codes) else ""
     return f"keeps running deploy {seen} and cannot accept new deploys: {report.stale}{page}"

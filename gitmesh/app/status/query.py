@@ -73,7 +73,7 @@ def status_errors(repo: Path | None) -> Iterator[None]:
     except VerificationError as error:
         if error.why in (VerificationReason.VERSION, VerificationReason.MIN_CLIENT):
             raise StaleError(
-                f"this machine cannot read the mesh's status: {error}\nsee docs/how-to/upgrade.md"
+                f"this machine cannot read the mesh's status: {error}\nsee `gitmesh help upgrade-guide`"
             ) from None
         stale = f"stale: {error}; the nodes keep running their last accepted deployment"
         raise StaleError(stale, "gitmesh deploy") from None
@@ -88,8 +88,8 @@ def _git_host_advice(repo: Path | None) -> str:
     return (
         f"\n  {node} hosts the mesh's git repository; without it, other nodes keep their last deployment"
         f"\n  if {node} is down, see what is affected: gitmesh what-if {node}"
-        f"\n  if {node} is lost, use `gitmesh recover`: "
-        "docs/how-to/disaster-recovery.md#restore-the-first-node"
+        f"\n  if {node} is lost, use `gitmesh recover`; see "
+        "`gitmesh help disaster-recovery restore-the-first-node`"
     )
 
 

@@ -29,7 +29,7 @@ from gitmesh.host.node.settings import SETTINGS_FILE
 _SETTLE_SECONDS = 240
 """Longer than the grace periods after which a node reports a broken service or tunnel as failed."""
 _POLL_SECONDS = 5
-_MANUAL_GUIDE = "docs/how-to/upgrade.md#upgrade-manually"
+_MANUAL_GUIDE = "`gitmesh help upgrade-guide upgrade-manually`"
 
 
 class Readiness(StrEnum):

@@ -185,7 +185,7 @@ def _print_listing(entries: Sequence[Entry], form: str) -> None:
     for kind in ("application", "provider"):
         rows = [(each.name, each.describe_grades(), each.about) for each in entries if each.kind == kind]
         _print_text("\n".join((*screen.table((kind.upper(), "TESTED", "DESCRIPTION"), rows), "")))
-    caveat = "Tests may use packages instead of the module's image; see docs/reference/applications.md."
+    caveat = "Tests may use packages instead of the module's image; see `gitmesh help applications`."
     _print_text("\n".join(screen.wrap(caveat)))
     _print_text("next: gitmesh add NAME")
 

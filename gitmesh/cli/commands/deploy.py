@@ -152,7 +152,7 @@ def _exit_if_left_to_ci() -> Iterator[None]:
     try:
         yield
     except LeftToCiError as reason:
-        warn(f"{reason}, so this job leaves deploying to CI (see docs/how-to/ci.md)")
+        warn(f"{reason}, so this job leaves deploying to CI (see `gitmesh help ci`)")
         sys.exit(0)
 
 

@@ -184,8 +184,8 @@ def _confirm_new_secrets(bound: Sequence[str]) -> bool:
         "To keep the existing secrets, answer no, then:",
         "  if the vault runs on another machine, run genesis there",
         "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
-        "If the store and the recovery key are both lost, answer yes and supply the old values: "
-        "docs/how-to/lost-keys.md",
+        "If the store and the recovery key are both lost, answer yes and supply the old values; see "
+        "`gitmesh help lost-keys`",
     ]
     click.echo("\n".join(lines), err=True)
     message = (

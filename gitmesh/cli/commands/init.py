@@ -219,7 +219,7 @@ def _print_next_steps(folder: Path, options: InitOptions) -> None:
         click.echo(f"  git remote add origin {shlex.quote(options.origin)} && git push -u origin main")
         click.echo(f"then create the first keys, as root in a clone on {options.node}:")
         click.echo(f"  {shlex.join(genesis)}")
-        click.echo("on the git host, install the hooks (see docs/how-to/bare-repository.md):")
+        click.echo("on the git host, install the hooks (see `gitmesh help bare-repository`):")
         click.echo(f"  copy {asset('hooks')}/pre-receive and post-receive into the bare repository's hooks")
     else:
         click.echo(
@@ -227,6 +227,6 @@ def _print_next_steps(folder: Path, options: InitOptions) -> None:
         )
         click.echo(commit)
         click.echo("then create and protect the repository, and a mailbox with Actions disabled:")
-        click.echo("  gitmesh forge setup WEB_URL  # see docs/how-to/git-hosts.md")
+        click.echo("  gitmesh forge setup WEB_URL  # see `gitmesh help git-hosts`")
     if options.controller == "ci":
-        click.echo("store the controller key in CI as GITMESH_DEPLOY_KEY (see docs/how-to/ci.md)")
+        click.echo("store the controller key in CI as GITMESH_DEPLOY_KEY (see `gitmesh help ci`)")

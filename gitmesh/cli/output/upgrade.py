@@ -31,7 +31,7 @@ def describe_plan(plan: UpgradePlan) -> Iterator[str]:
         yield f"  {node.name:{width}}  {node.version or 'unknown':7}  {action}"
         if node.needs_ufw_rule:
             yield "    also extend ufw's rule for podman's published ports to IPv6"
-            yield "    to decline this, see docs/how-to/firewall.md"
+            yield "    to decline this, see `gitmesh help firewall`"
         for obstacle in node.obstacles:
             for line in (*obstacle.problem.splitlines(), f"try: {obstacle.fix}"):
                 yield f"    {line}"

@@ -63,7 +63,7 @@ _DOCKER_FEATURES = {
     ),
     r"/etc/hosts": (
         "unlike in Docker, /etc/hosts is read-only and lacks the container's own name, and mounting over "
-        "it hides the mesh's nodes and providers (docs/reference/runtimes.md)"
+        "it hides the mesh's nodes and providers (see `gitmesh help runtimes`)"
     ),
     r"/\.dockerenv": "containers on a node do not have Docker's /.dockerenv, so add that file under `files`",
 }

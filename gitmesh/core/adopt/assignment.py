@@ -387,7 +387,7 @@ def _adopt_secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *,
         elif requirement.takes is RotationMode.APPLY:
             adoption.notes.append(
                 f"the vault manages `{name}` after adoption; set the new value in the service once "
-                "(docs/how-to/adopt-containers.md)"
+                "(see `gitmesh help adopt-containers`)"
             )
         else:
             adoption.needed_secrets.append(name)

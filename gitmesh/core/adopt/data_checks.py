@@ -29,7 +29,7 @@ from gitmesh.core.model.paths import innermost_folder, is_at_or_below
 from gitmesh.core.model.reference import Text
 from gitmesh.core.resolve.upgrades import REINDEX_NOTE
 
-_DOCS_PAGE = "docs/how-to/adopt-containers.md"
+_DOCS_PAGE = "`gitmesh help adopt-containers`"
 _VERSION_LABEL = "org.opencontainers.image.version"
 _DATABASE_CHECKS = ("postgres", "mariadb", "s3")
 """The credential checks that identify providers of persistent data."""
@@ -72,7 +72,7 @@ def data_obstacles(
         if _has_only_snapshot(container, running) and not _loads_snapshot(module):
             yield (
                 "the module's Redis uses an append-only file, so it would ignore and overwrite the "
-                f"snapshot of {running.name}; make the module load the snapshot first ({_DOCS_PAGE})"
+                f"snapshot of {running.name}; make the module load the snapshot first (see {_DOCS_PAGE})"
             )
 
 
@@ -147,7 +147,7 @@ def _missing_database_problems(
             yield (
                 f"the module stores its data in a `{module.requires[name].contract}`, but the running "
                 "containers name none; if the data is in files (as with SQLite), migrate it to a database "
-                f"first ({_DOCS_PAGE}); if a database exists, set `as: NAME` to its name in {file}"
+                f"first (see {_DOCS_PAGE}); if a database exists, set `as: NAME` to its name in {file}"
             )
 
 
@@ -227,7 +227,7 @@ def _version_mismatch_message(module: Module, old: str, new: str, upgrade: Upgra
     what = f"the data is from version {old}, and the module's image (version {new}) cannot read it"
     if upgrade.manual:
         first = f"use an image of version {old} in {module.at.file} and upgrade after adoption"
-        return f"{what}; {first}, or first migrate the data to a separate directory ({_DOCS_PAGE})"
+        return f"{what}; {first}, or first migrate the data to a separate directory (see {_DOCS_PAGE})"
     return f"{what}; use an image of version {old} or later in {module.at.file}"
 
 

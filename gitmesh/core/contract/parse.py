@@ -96,7 +96,7 @@ class _ContractParser:
             self.refuse(
                 (*keys, *where),
                 f"`{keys[1]}`: {message}",
-                "correct the type: see docs/reference/configuration.md#value-type",
+                "correct the type: see `gitmesh help configuration value-type`",
             )
 
     def _parse_template(self, name: str, text: str) -> tuple[str | FieldName, ...]:

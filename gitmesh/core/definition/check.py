@@ -149,7 +149,7 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
             requirement.name,
             message,
             requirement.at.child("operator", *keys).of_value(),
-            "correct the type: see docs/reference/configuration.md#value-type",
+            "correct the type: see `gitmesh help configuration value-type`",
         )
     if requirement.has_default and not faults:
         problem = check_value(schema, requirement.default)

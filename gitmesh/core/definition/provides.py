@@ -353,7 +353,7 @@ def provision_warnings(module: Module) -> Iterator[Refusal]:
             at,
             "write `admin unix//config/admin.sock` in the Caddyfile, set `at: config` (the directory "
             "mounted at /config), remove the port, and point `health` at another port "
-            "(docs/reference/adapters.md, edge)",
+            "(see `gitmesh help adapters edge`)",
         )
 
 

@@ -76,11 +76,11 @@ def raise_release_fix(named: str | None, next_step: str, release: str = V0_2) ->
     if can_read(named or FIRST_RELEASE, release):
         return Fix(
             f"deploy a commit that only sets {setting} in mesh.yaml, then {next_step} "
-            "(docs/reference/repository.md)"
+            "(see `gitmesh help repository`)"
         )
     # Editing mesh.yaml alone would leave the nodes and CI on a release that cannot read the new formats.
     return Fix(
         f"upgrade the mesh to {setting} or later without this change, then {next_step} "
-        "(docs/how-to/upgrade.md)",
+        "(see `gitmesh help upgrade-guide`)",
         "gitmesh upgrade",
     )

@@ -48,7 +48,7 @@ def _buckets(draft: ResolutionDraft, record: Record, id_: str) -> Iterator[str]:
 
 
 def _refusal(assignment: Assignment, name: str, problem: str, options: str) -> Refusal:
-    steps = "copy the files as described in docs/how-to/object-storage.md, and confirm the switch"
+    steps = "copy the files as described in `gitmesh help object-storage`, and confirm the switch"
     if assignment.fresh or assignment.moved:
         steps = f"deploy a commit that only removes `fresh` and `moved`, then {steps}"
     command = f"gitmesh assign {assignment.module} {assignment.node} {options}"

@@ -107,5 +107,5 @@ def check_connections(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 def _entry_refusal(assignment: Assignment, key: str, index: int, problem: str) -> Refusal:
     at = assignment.at.child(key, index).of_value()
-    fix = Fix("change or remove the entry (docs/how-to/firewall.md)")
+    fix = Fix("change or remove the entry (see `gitmesh help firewall`)")
     return Refusal(Code.VALUE_TYPE, f"{assignment.id}.{key}", problem, at, answers=(fix,))

@@ -194,7 +194,7 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
             answers=(
                 Fix(
                     "give the node a private address, for example with WireGuard "
-                    "(docs/how-to/manage-nodes.md#connect-nodes-with-wireguard)"
+                    "(see `gitmesh help manage-nodes connect-nodes-with-wireguard`)"
                 ),
             ),
         )

@@ -37,10 +37,10 @@ from gitmesh.core.resolve.bindings import default_place
 from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
 
 _MAX_FIXES = 8
-_UPGRADE_GUIDE = "docs/how-to/upgrade-database.md"
+_UPGRADE_GUIDE = "`gitmesh help upgrade-database`"
 REINDEX_NOTE = (
     "the new base system sorts text differently, so the indexes must be rebuilt "
-    "(docs/how-to/upgrade-database.md)"
+    "(see `gitmesh help upgrade-database`)"
 )
 
 
@@ -429,7 +429,7 @@ def check_pending_upgrades(mesh: Mesh, before: Record, now: Record) -> Iterator[
                 answers=(
                     Fix(f"make this change first, with the image and the path of version {version}"),
                     Fix(
-                        f"or finish the upgrade first ({_UPGRADE_GUIDE}), "
+                        f"or finish the upgrade first (see {_UPGRADE_GUIDE}), "
                         "and confirm that the data is migrated",
                         f"gitmesh assign {each.module} {node}{moved}",
                         cost=Cost.NEEDS_DATA_MOVED,
@@ -519,7 +519,7 @@ def _migration_fix(change: VersionChange) -> Fix:
         place = f"{where.rstrip('/').removesuffix(f'-{change.old}')}-{change.new}"
         text = (
             "migrate the data to a new directory; "
-            f"the new version waits until that is done ({_UPGRADE_GUIDE})"
+            f"the new version waits until that is done (see {_UPGRADE_GUIDE})"
         )
         return Fix(text, f"gitmesh place {id_} {name} {place}", cost=Cost.NEEDS_DATA_MOVED)
     if change.again:
@@ -530,7 +530,7 @@ def _migration_fix(change: VersionChange) -> Fix:
         )
     text = f"if the data is already at version {change.new}, for example from a backup, confirm it"
     if change.needs_consent:
-        text = f"back up the data, then confirm the upgrade ({_UPGRADE_GUIDE})"
+        text = f"back up the data, then confirm the upgrade (see {_UPGRADE_GUIDE})"
     moved = "".join(f" --moved {name}" for name in change.data)
     return Fix(text, f"gitmesh assign {change.assignment.module} {change.assignment.node}{moved}")
 

@@ -538,7 +538,7 @@ def _collation_warnings(session: PostgresSession) -> tuple[str, ...]:
         "rows may be missed or duplicated; in that database, run: REINDEX DATABASE "
         f"{quote_identifier(name)}; {refresh}"
         + (f"; then repeat for {others}" if others else "")
-        + " (docs/how-to/upgrade-database.md)",
+        + " (see `gitmesh help upgrade-database`)",
     )
 
 

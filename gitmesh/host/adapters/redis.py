@@ -58,7 +58,7 @@ _FORBIDDEN = (
 )
 """Commands that are dry-run to test a user, because each server version prints rules differently."""
 _SELECT = "+select|"
-_RESTORE_HINT = "after a restore, see docs/how-to/backup-restore.md#reset-the-administrator-password"
+_RESTORE_HINT = "after a restore, see `gitmesh help backup-restore reset-the-administrator-password`"
 _NO_FILE = "not configured to use an ACL file"
 
 

@@ -100,7 +100,7 @@ def _mismatch_message(bundle: OpenedBundle, secret: str, used_by: str, node: str
     return (
         f"the vault's value differs from the one that {used_by} used and that its data needs; revert any "
         f"move or rename, let {node} pull, and run gitmesh vault recover "
-        f"(docs/how-to/recover-vault.md#recover-newer-secrets); if no data needs the old value: {give_up}"
+        f"(see `gitmesh help recover-vault recover-newer-secrets`); if no data needs the old value: {give_up}"
     )
 
 

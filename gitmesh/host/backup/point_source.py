@@ -328,5 +328,5 @@ class PointSource(Struct, frozen=True):
                     raise TransferError(f"the restore point predates the key {id_}; choose a newer point")
                 raise TransferError(
                     f"{id_} was replaced after the restore point; to continue, bring back the old "
-                    "value: docs/how-to/secrets.md#recover-a-key-that-was-replaced-by-mistake"
+                    "value; see `gitmesh help secrets recover-a-key-that-was-replaced-by-mistake`"
                 )

@@ -24,7 +24,7 @@ from gitmesh.host.node.markers import (
     marker_in,
 )
 
-UPGRADE_PAGE = "docs/how-to/upgrade-database.md"
+UPGRADE_PAGE = "`gitmesh help upgrade-database`"
 _PUT_ASIDE = "the command moves that content aside, so choose another place if something else uses it"
 _ENTRIES = "-mindepth 1 -maxdepth 1"
 
@@ -185,7 +185,7 @@ def _must_stay(root: RootDir, origin: str, location: str) -> str:
 
 def upgrade_hint(version: str, id_: str = "") -> str:
     """Explain how to upgrade data. Pass the assignment `id_` if the data stays on this node."""
-    how = f"dump the data and load it here ({UPGRADE_PAGE})"
+    how = f"dump the data and load it here (see {UPGRADE_PAGE})"
     if id_:
         module, _, node = id_.partition("@")
         how = (

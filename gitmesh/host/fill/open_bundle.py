@@ -55,7 +55,7 @@ _RETAINED_PREFIX = "left/"
 They are never delivered, and only reveal whether the vault has lost them."""
 _VAULT_RECOVERY_HINT = (
     "the node keeps its current secrets; if the vault was restored, run on its node: gitmesh vault recover "
-    "(docs/how-to/recover-vault.md#recover-newer-secrets)"
+    "(see `gitmesh help recover-vault recover-newer-secrets`)"
 )
 _CONTROLLER_FILES = ("approval.json", "deploy.json", "shard.json", "slice.json", "declaration.json")
 _Read = TypeVar("_Read")

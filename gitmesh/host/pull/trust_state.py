@@ -53,7 +53,7 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
         # Deploys may still verify through a shared key, while this node keeps trusting lost keys.
         why = (
             f"trust root {trusted.root.version} on origin is not the one that this node trusts; if the "
-            "mesh's trust was reset, reset it on this node too (docs/how-to/lost-keys.md)"
+            "mesh's trust was reset, reset it on this node too (see `gitmesh help lost-keys`)"
         )
         notes.failed.append(ApplyFailure("root", why))
     trusted, counters, accepted = walk_roots(trusted, roots, before)

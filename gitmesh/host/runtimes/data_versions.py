@@ -78,7 +78,7 @@ def _check_version(
     if database.upgrade.manual:
         raise ContainerError(
             f"{problem}; set the module's image to version {old} first, then upgrade the data "
-            "(docs/how-to/upgrade-database.md)"
+            "(see `gitmesh help upgrade-database`)"
         )
     raise ContainerError(f"{problem}; set the module's image to version {old} or later")
 
@@ -220,7 +220,7 @@ def _check_redis_snapshot(root: RootDir, filled: FilledAssignment, container: st
     if not any(root.exists(f"{folder}/{each}") for each in REDIS_APPEND_ONLY_FILES):
         raise ContainerError(
             f"the server would ignore the snapshot {root.shown(folder)}/{REDIS_SNAPSHOT} and overwrite it; "
-            "configure the module to load the snapshot first (docs/how-to/adopt-containers.md)"
+            "configure the module to load the snapshot first (see `gitmesh help adopt-containers`)"
         )
 
 

@@ -104,7 +104,7 @@ def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry
     assert "recreate postgres" in run("image", "update", "postgres")
     assert f":17.20@{digests['17.20']}" in (mesh / "modules/postgres/module.yaml").read_text()
     output = run("image", "update", "postgres", "--major")
-    assert "17.20 -> 18.1" in output and "how-to/upgrade-database.md" in output
+    assert "17.20 -> 18.1" in output and "help upgrade-database" in output
 
 
 def test_outdated_gives_each_image_a_verdict(mesh, registry):

@@ -54,7 +54,7 @@ def test_expired_root_is_reported_until_renewed(world: World) -> None:
 def test_new_controller_key_gets_next_step(world: World) -> None:
     key = world.root("delphi") / "etc/gitmesh/controller/deploy.key"
     key.unlink()
-    assert "docs/how-to/lost-keys.md" in deploy_output(world)
+    assert "gitmesh help lost-keys" in deploy_output(world)
     gitmesh("trust", "key", key)
     command = next(line for line in deploy_output(world).splitlines() if "try: " in line).split()
     assert command[1:5] == ["gitmesh", "trust", "deployer", "--set"]

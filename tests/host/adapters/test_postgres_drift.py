@@ -155,7 +155,7 @@ def test_collation_mismatch_is_reported_with_a_fix(real: PostgresBench, knows_it
     (remark,) = _remarks_of(real, app)
     assert ("REFRESH COLLATION VERSION" in remark) is knows_its_version
     with as_admin(real, app.as_) as session:
-        for statement in remark.partition("in that database, run: ")[2].partition(" (docs/")[0].split("; "):
+        for statement in remark.partition("in that database, run: ")[2].partition(" (see ")[0].split("; "):
             session.run(statement)
     assert _remarks_of(real, app) == []
 

@@ -100,7 +100,7 @@ def test_upgrade_requires_postgres_with_mounted_pgdata(
     server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
     declared = replace(NEWER, assignments={APP: AssignmentSpec("app_athens", containers={"db": server})})
     filled = fill(declared, Values()).assignments[APP]
-    assert "manually (docs/how-to/upgrade-database.md" in refusal()
+    assert "manually (see `gitmesh help upgrade-database`" in refusal()
     assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
 
 

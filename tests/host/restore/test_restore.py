@@ -482,6 +482,6 @@ def test_versioned_rows_stay_current_on_newer_mariadb(monkeypatch: pytest.Monkey
 def test_a_redis_that_refuses_its_administrator_names_the_recipe() -> None:
     with (
         temporary_server(redis_in) as server,
-        pytest.raises(RejectedError, match="docs/how-to/backup-restore"),
+        pytest.raises(RejectedError, match="gitmesh help backup-restore"),
     ):
         Redis().inventory(replace(redis_backend(server), admin=Secret("GMCANARY-of-another-day")))

@@ -2,7 +2,7 @@
 # it expires. If operators approve changes, start this workflow after the last signature or wait for the daily run.
 # Store the controller key as the secret GITMESH_DEPLOY_KEY in the environment `deploy`. Restrict that environment to
 # the branch main, or anyone who can push a branch can read the key.
-# If a node runs the controller, this workflow is inactive until it has that secret (gitmesh's docs/how-to/ci.md).
+# If a node runs the controller, this workflow is inactive until it has that secret (see `gitmesh help ci`).
 #
 # During a staged rollout, or after a service moves to another provider, the controller reads node reports from the
 # mailbox. Set the secret GITMESH_MAILBOX in the same environment to an SSH key with read access to the mailbox,
@@ -17,7 +17,7 @@ on:
   workflow_dispatch:
     inputs:
       restored:
-        description: This repository was restored from a backup (gitmesh's docs/how-to/restore-git-host.md)
+        description: This repository was restored from a backup (see `gitmesh help restore-git-host`)
         type: boolean
         default: false
 

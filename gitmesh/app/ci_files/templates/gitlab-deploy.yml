@@ -1,5 +1,5 @@
 # The controller. It needs a daily pipeline schedule on main, and two protected variables of type File that are scoped
-# to the environment `deploy`. See gitmesh's docs/how-to/ci.md.
+# to the environment `deploy`. See `gitmesh help ci`.
 deploy:
   extends: .gitmesh
   stage: deploy

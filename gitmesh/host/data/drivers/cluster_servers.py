@@ -58,7 +58,7 @@ class DeclaredServer(Struct, frozen=True):
 
 
 def manual_upgrade_error(why: str) -> UpgradeError:
-    return UpgradeError(f"{why}, so the data must be upgraded manually ({UPGRADE_PAGE})")
+    return UpgradeError(f"{why}, so the data must be upgraded manually (see {UPGRADE_PAGE})")
 
 
 def find_server(filled: FilledAssignment, location: str) -> DeclaredServer:

@@ -172,7 +172,7 @@ def _pending_directory(root: RootDir, filled: FilledAssignment) -> str:
     if not names:
         raise UpgradeError(
             "no upgrade is pending; deploy a module with `upgrade: {major: manual}`, then commit the new "
-            f"version ({UPGRADE_PAGE})"
+            f"version (see {UPGRADE_PAGE})"
         )
     origin = filled.directories[names[0]].moving
     if origin is not None and not filled.id.endswith(f"@{origin.node}"):
@@ -194,7 +194,7 @@ def _check_not_downgrade(new: DeclaredServer, name: str) -> None:
         raise UpgradeError(
             f"a dump cannot downgrade the data from version {old_version} to {new_version}; "
             f"stay on {old_version}, or roll back to "
-            f"the data from before the upgrade and lose all later writes ({UPGRADE_PAGE})"
+            f"the data from before the upgrade and lose all later writes (see {UPGRADE_PAGE})"
         )
 
 
