@@ -77,7 +77,7 @@ def read_report(
         backups=report.backups or BackupReport(),
         capacity=report.capacity,
         images=report.images or (),
-        outcomes={id_: each for id_, each in (report.outcomes or {}).items() if id_ in assignments},
+        outcomes={id_: each for id_, each in (report.outcomes or {}).items() if node_of(id_) == report.node},
         transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},
         leaving=tuple(f"{module}@{report.node}" for module in sorted(unassigned)),
         failures=failures_of(report, assignments, vault),

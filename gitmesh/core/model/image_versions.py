@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from gitmesh.core.model.declaration import qualify_image
 from gitmesh.core.model.mesh import Upgrade
@@ -32,6 +32,11 @@ def ends_in_commit(text: str) -> bool:
 def _leading_version(image: str) -> re.Match[str] | None:
     found = _VERSION.match(tag_of(image))
     return None if found is None or ends_in_commit(found[0]) else found
+
+
+def distinct_tags(images: Iterable[str]) -> tuple[str, ...]:
+    """Return the images' tags without repetitions. Together, they are a service's version."""
+    return tuple(dict.fromkeys(map(tag_of, images)))
 
 
 def tag_of(image: str) -> str:

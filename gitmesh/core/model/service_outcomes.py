@@ -30,7 +30,8 @@ class ConfigResult(StrEnum):
 class ConfigOutcome(Struct, frozen=True):
     """The `result` of a configuration that the node saw in the approvals numbered `first` to `last`.
 
-    `since` is the Unix time of the result, and `reason` explains a failure.
+    `since` is the Unix time of the result, and `reason` explains a failure. While an earlier version runs in
+    place of the newest configuration, `serving` has the image tags of that version.
     """
 
     first: int
@@ -38,6 +39,7 @@ class ConfigOutcome(Struct, frozen=True):
     result: ConfigResult
     since: int
     reason: Reason | None = None
+    serving: tuple[str, ...] | None = None
 
 
 def failure_reason(conditions: Iterable[Condition]) -> Reason | None:

@@ -34,6 +34,7 @@ from gitmesh.host.apply.summary import (
     ApplySummary,
     build_summary,
     manual_rollback_remarks,
+    outdated_tags,
     with_runtime_reports,
 )
 from gitmesh.host.apply.update import apply
@@ -277,6 +278,7 @@ class _Convergence:
             paused=self._paused,
             rejected_lines=self._rejected_lines,
             releases=releases.conditions if releases else {},
+            outdated_tags=outdated_tags(self._newest, self._applied(), self._earlier, self._bundle),
             with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
             replaced=frozenset(replaced),
             revertible=frozenset(checkup.revertible),

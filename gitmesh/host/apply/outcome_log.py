@@ -25,6 +25,8 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.node.state import RunHistory, StateStore
 
 _OUTCOMES = f"{HOME}/outcomes.json"
+_MAX_DEPARTED = 10
+"""The number of moved or removed services whose outcomes stay in the report."""
 
 
 class _LoggedConfig(Struct, frozen=True):
@@ -36,11 +38,15 @@ class _LoggedConfig(Struct, frozen=True):
     """The digest of the version that was last filled from this configuration."""
     is_stable: bool = False
     """Whether it became the node's rollback target. A later failure is an outage, and is not recorded."""
+    disposable: bool = False
 
     def with_result(self, result: ConfigResult, now: int, reason: Reason | None = None) -> _LoggedConfig:
         if self.is_stable or self.outcome.result is result:
             return self
         return replace(self, outcome=replace(self.outcome, result=result, since=now, reason=reason))
+
+    def with_serving(self, tags: tuple[str, ...] | None) -> _LoggedConfig:
+        return replace(self, outcome=replace(self.outcome, serving=tags))
 
 
 class _OutcomeLog(Struct, frozen=True):
@@ -67,17 +73,31 @@ def record_outcomes(
     state, before, after = StateStore(root), _load(root), {}
     histories, bundle = state.run_histories(), state.accepted_name()
     for id_ in filled.declared | filled.stopped.keys():
-        log, version = list(before.get(module_of(id_), ())), filled.assignments.get(id_)
+        log = [each.with_serving(None) for each in before.get(module_of(id_), ())]
+        version = filled.assignments.get(id_)
         if spec := version.spec if version else filled.stopped.get(id_):
             _add_approval(log, spec, approval, now)
         if version and id_ not in summary.paused and id_ not in filled.stopped:
-            log[-1] = replace(log[-1], digest=version.digest)
+            log[-1] = replace(log[-1], digest=version.digest).with_serving(summary.outdated_tags.get(id_))
             reason = failure_reason(_conditions_of(version, summary, conditions))
             _judge(log, histories.get(id_), reason, bundle, now)
         if log:
             after[module_of(id_)] = tuple(log[-MAX_OUTCOMES:])
+    after |= _departed_logs(before, after)
     if after != before:
         root.write(_OUTCOMES, json.dumps(codec.encode(_OutcomeLog(after)), sort_keys=True).encode(), 0o600)
+
+
+def _departed_logs(
+    logs: Mapping[str, tuple[_LoggedConfig, ...]], present: Collection[str]
+) -> dict[str, tuple[_LoggedConfig, ...]]:
+    """Return the logs of the services that left last, except previews. One that returns is judged again."""
+    names = [name for name, log in logs.items() if name not in present and log and not log[-1].disposable]
+    names.sort(key=lambda name: (logs[name][-1].outcome.last, name))
+    return {
+        name: tuple(_LoggedConfig("", replace(each.outcome, serving=None)) for each in logs[name])
+        for name in names[-_MAX_DEPARTED:]
+    }
 
 
 def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int, now: int) -> None:
@@ -87,7 +107,8 @@ def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int,
     if log and log[-1].config == config:
         log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, last=approval))
     else:
-        log.append(_LoggedConfig(config, ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now)))
+        outcome = ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now)
+        log.append(_LoggedConfig(config, outcome, disposable=spec.disposable))
 
 
 def _conditions_of(

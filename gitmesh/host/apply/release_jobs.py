@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.assignment import directories_of
@@ -28,6 +29,7 @@ from gitmesh.host.apply.due_jobs import (
 from gitmesh.host.apply.placement import Placement, error_reason, place_directories
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade, require_restore_point
+from gitmesh.host.apply.summary import still_on_version
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, can_roll_back
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.data_lock import is_being_dumped
@@ -69,6 +71,8 @@ class ReleaseJobs:
         self._waiting: dict[str, FilledAssignment] = {}
         self._unchanged: set[str] = set()
         """The waiting versions that already serve, because their job failed on restored data."""
+        self._serving: dict[str, FilledAssignment | None] = {}
+        """The version that serves in place of each waiting one, if it is known."""
         self._mounted: set[str] = set()
         self._deadline = 0.0
         self.conditions: dict[str, Condition] = {}
@@ -185,6 +189,7 @@ class ReleaseJobs:
                 previous = with_containers(previous, {**added, **previous.containers})
             previous = without_outdated_jobs(previous, load_ledger(self._root, id_))
             chosen.bundles[id_] = source
+        self._serving[id_] = previous
         _choose(chosen, id_, previous)
 
     def _prepare(self, version: FilledAssignment, was: AppliedAssignment) -> None:
@@ -306,6 +311,8 @@ class ReleaseJobs:
             reason, effect = Reason.START_FAILED, "cannot start"
         else:
             reason, effect = Reason.RELEASE_FAILED, "was not updated"
+            if serving := self._serving.get(id_):
+                effect += still_on_version(distinct_tags(e.image for e in serving.spec.containers.values()))
         retry = f"to retry, run on {node_of(id_)}: gitmesh pull --retry"
         message = f"{effect}: its release job {attempt.job} {attempt.error}; {retry}"
         lines = self._runner.output(attempt)

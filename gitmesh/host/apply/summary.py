@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
 from gitmesh.core.model.health import AssignmentHealth, HealthSample, rollback_obstacle
-from gitmesh.core.model.image_versions import tag_of
+from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.host.apply.history import has_failed
 from gitmesh.host.apply.result import LEFT, ApplyResult, with_declared_names
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
-from gitmesh.host.node.state import FAILED, RunHistory
+from gitmesh.host.node.state import FAILED, AppliedAssignment, RunHistory
 from gitmesh.host.runtimes.base import Runtime
 
 
@@ -70,6 +70,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """Unhealthy assignments that will be rolled back unless they recover."""
     releases: Mapping[str, Condition] = field(default_factory=dict)
     """The state of each assignment whose release jobs have not succeeded yet."""
+    outdated_tags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The image tags of each earlier version that runs in place of the declared one."""
     with_old_secrets: frozenset[str] = frozenset()
     """Assignments whose release job still runs with earlier secrets."""
     remarks: tuple[str, ...] = ()
@@ -101,7 +103,7 @@ def build_summary(
                     rolled_back=id_ in chosen.bundles or deferred,
                     rejected=bad.rejected,
                     no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
-                    running_tags=tuple(dict.fromkeys(tag_of(each.image) for each in containers.values())),
+                    running_tags=distinct_tags(each.image for each in containers.values()),
                 )
             )
         if id_ in chosen.held:  # a held version must still confirm rotated secrets
@@ -122,6 +124,24 @@ def build_summary(
         running=frozenset(present),
         works=works,
     )
+
+
+def outdated_tags(
+    newest: FilledDeclaration, applied: Mapping[str, AppliedAssignment], earlier: EarlierLookup, bundle: str
+) -> dict[str, tuple[str, ...]]:
+    """Return the image tags of each earlier version that still runs, or that a rollback restored."""
+    found = {}
+    for id_ in newest.assignments.keys() & applied.keys():
+        was = applied[id_]
+        is_outdated = was.bundle not in ("", bundle) and was.digest != newest.assignments[id_].digest
+        if is_outdated and was.containers and not was.stopped and (running := earlier(was.bundle, id_)):
+            found[id_] = distinct_tags(each.image for each in running.spec.containers.values())
+    return found
+
+
+def still_on_version(tags: Collection[str]) -> str:
+    """Return the part of a failure's message that names the serving version, or "" without `tags`."""
+    return f" (still on version {', '.join(tags)})" if tags else ""
 
 
 def manual_rollback_remarks(

@@ -155,6 +155,7 @@ def test_failure_keeps_the_old_version_until_a_retry(node: ReleaseNode) -> None:
     assert node.pull(release(2)) == ["migrate"]
     assert node.pull() == [] and StateStore(node.root).applied().assignments[ID] == before
     assert node.reason() is Reason.RELEASE_FAILED and node.summary.releases[ID].lines
+    assert node.summary.outdated_tags == {ID: ("1",)} and "1" in node.summary.releases[ID].message
     values = rotated(DATABASE, "another password")
     assert node.pull(values=values) == UPDATE and node.bundle() == "1-x" and ID in node.summary.works
     assert node.pull(release(2, mode="fixed"), values) == ["migrate"]

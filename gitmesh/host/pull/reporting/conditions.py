@@ -22,7 +22,7 @@ from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.frozen_text import PAUSE_PREFIX
 from gitmesh.core.model.health import HealthSample
 from gitmesh.core.model.ids import module_of
-from gitmesh.host.apply.summary import ApplySummary, FailingAssignment
+from gitmesh.host.apply.summary import ApplySummary, FailingAssignment, still_on_version
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.consumers import ServedRequirement
@@ -72,9 +72,10 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
                 continue  # all containers wait for the same user of a directory
             awaited.add(why)
             error = None if reason in IN_PROGRESS_REASONS else ApplyFailure(id_, f"{what}: {why}")
-            yield PullFinding(
-                Condition(id_, reason, f"{_phrase_for_reason(reason)}: {what}: {why}"), error, detail=why
-            )
+            phrase = _phrase_for_reason(reason)
+            if reason is Reason.IMAGE_UNAVAILABLE:
+                phrase += still_on_version(summary.outdated_tags.get(id_, ()))
+            yield PullFinding(Condition(id_, reason, f"{phrase}: {what}: {why}"), error, detail=why)
     for outcome in summary.outcomes:
         if outcome.updating:
             # Each message must stay true until the next pull has ended, which includes any slow stops.
@@ -119,7 +120,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
 
 
 def _rejection_finding(failed: FailingAssignment, lines: tuple[str, ...]) -> PullFinding:
-    version = f" (still on version {', '.join(failed.running_tags)})" if failed.running_tags else ""
+    version = still_on_version(failed.running_tags)
     message = f"failed in deploy {failed.deploy} before it received traffic{version}: {failed.why}"
     return PullFinding(
         Condition(failed.assignment, Reason.ROLLED_BACK, message, since=failed.since, lines=lines),
