@@ -12,7 +12,7 @@ from gitmesh.app.publish.base import prepare_clone
 from gitmesh.app.publish.last_edit import uncommitted_edit
 from gitmesh.app.publish.publisher import MeshChange, files_on_disk, publish
 from gitmesh.app.publish.pull_requests import PushedBranch
-from gitmesh.app.publish.titles import describe_files
+from gitmesh.app.publish.titles import describe_files, describe_new_images
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.preview import PREVIEW_PURGE_PREFIX
@@ -48,7 +48,7 @@ def publish_all_changes(clone: OperatorClone) -> tuple[list[str], PushedBranch |
     if last and paths == sorted(last.after):
         title = last.title
     elif paths:
-        title = f"Update {describe_files(paths)}"
+        title = _describe_edits(clone, paths)
     elif clone.unpushed():
         title = clone.subject(base.commit)
     else:
@@ -57,6 +57,13 @@ def publish_all_changes(clone: OperatorClone) -> tuple[list[str], PushedBranch |
     committed = clone.changed_paths("origin/main...HEAD")
     proposal = publish(base, MeshChange(title, files_on_disk(clone.folder, paths)))
     return sorted(committed.union(paths)), proposal
+
+
+def _describe_edits(clone: OperatorClone, paths: Collection[str]) -> str:
+    """Return the subject for manual or combined edits, with the tags of any new images."""
+    before = open_mesh(clone.folder, "HEAD")
+    images = describe_new_images(before.mesh, before.with_files(files_on_disk(clone.folder, paths)).mesh)
+    return f"Update {describe_files(paths)}" + (f" ({images})" if images else "")
 
 
 def affected_services(clone: OperatorClone, paths: Collection[str]) -> list[str]:

@@ -274,3 +274,6 @@ def test_subjects_name_the_service_and_its_version(world, monkeypatch):
     assert subject() == "Release shop 1.2"
     roll_back(world, "shop --yes")
     assert subject() == "Roll back to shop 1.0"
+    image(world, "set staging 1.2")
+    world.edit("mesh.yaml", ["timezone"], "Europe/Athens")
+    assert "staging 1.2" in subject()

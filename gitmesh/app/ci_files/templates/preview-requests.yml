@@ -66,9 +66,10 @@ jobs:
             [[ " $SERVICES " = *" $service "* ]] ||
               finish failed "Add $service to previews.ci.services in mesh.yaml, then run gitmesh forge setup."
             if [ "$body" = close ]; then
-              arguments=("$service" "$number" --close) subject="Close preview $title"
+              arguments=("$service" "$number" --close) subject="Close the preview $service-pr-$number"
             elif [[ $body =~ ^deploy\ ([A-Za-z0-9_][A-Za-z0-9_.-]*(@sha256:[0-9a-f]{64})?)$ ]]; then
-              arguments=("$service" "$number" "${BASH_REMATCH[1]}") subject="Preview $title"
+              arguments=("$service" "$number" "${BASH_REMATCH[1]}")
+              subject="Deploy the preview $service-pr-$number with ${BASH_REMATCH[1]%@*}"
             else
               finish failed 'The text must be "deploy TAG" or "close".'
             fi
