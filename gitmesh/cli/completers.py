@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Callable, Iterable
+from itertools import islice
 from pathlib import Path
 
 import click
@@ -18,6 +19,7 @@ from gitmesh.repo.load.assignments import PLACED
 
 Names = Callable[[Mesh, click.Context], Iterable[str]]
 Completer = Callable[[click.Context, click.Parameter, str], list[str]]
+_MAX_COMMITS = 20
 
 
 def _completer(names: Names) -> Completer:
@@ -221,3 +223,19 @@ def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[s
         [*where, *asked], env=environment(None), capture_output=True, text=True, check=False
     )
     return [name for name in ("HEAD", *done.stdout.split()) if name.startswith(incomplete)]
+
+
+def deployed_revisions(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the commits in the typed service's history, as last fetched, and other revisions."""
+    return [*_history_commits(ctx, parameter, incomplete), *revisions(ctx, parameter, incomplete)]
+
+
+@_completer
+def _history_commits(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    from gitmesh.app.status.service_history import ServiceHistory
+    from gitmesh.report.history import SHORT_COMMIT
+
+    name = module_of(ctx.params.get("service") or ctx.args[0])
+    history = ServiceHistory(ctx.params.get("repo") or Path(), f"refs/remotes/origin/{mesh.branch}", Record())
+    entries = history.entries(lambda id_: module_of(id_) == name)
+    return (each.commit[:SHORT_COMMIT] for each in islice(entries, _MAX_COMMITS))

@@ -32,6 +32,7 @@ COMMANDS = {
     "Inspect and troubleshoot": {
         "status": "gitmesh.cli.commands.status:status",
         "list": "gitmesh.cli.commands.list:list_services",
+        "history": "gitmesh.cli.commands.history:history",
         "overview": "gitmesh.cli.commands.overview:overview",
         "logs": "gitmesh.cli.commands.logs:logs",
         "show": "gitmesh.cli.commands.show:show",
@@ -109,6 +110,7 @@ EVERYDAY = {
     "hand": "Supply a secret, such as a password or API key.",
     "image": "Pin and update container images.",
     "sync": "Deploy main now and wait until it is healthy.",
+    "history": "List deployments with their version and outcome.",
     "rollback": "Return a service to its previous configuration.",
     "stop": "Stop a service, keeping its data.",
     "resume": "Start a stopped or paused service.",
@@ -118,7 +120,7 @@ EVERYDAY = {
     "restore": "Restore a service from a backup or a dump.",
     "node": "List, add, rename, pause, replace and revoke nodes.",
 }
-"""The default help, which fits a 24-line terminal. Repeating the summaries avoids importing the commands."""
+"""The default help, which has at most 28 lines. Repeating the summaries avoids importing the commands."""
 
 KEEP_PRIVATE = frozenset(
     (
@@ -170,6 +172,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     ],
     "ps": [_LIST],
     "psql": [_DATABASE],
+    "releases": [("to list deployments", "gitmesh history NAME")],
     "rm": [_REMOVE],
     "secret": _SECRETS,
     "secrets": _SECRETS,

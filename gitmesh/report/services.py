@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct, to_builtins
 
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.mesh import PRODUCTION, Json
 from gitmesh.report.backups import backups_of, format_ago
+from gitmesh.report.outcomes import VersionState, version_state
 from gitmesh.report.overview import Overview
 from gitmesh.report.screen import Screen
 from gitmesh.report.service_facts import ServiceFacts
@@ -34,6 +34,7 @@ class Service(Struct, frozen=True, rename="kebab"):
     update: str = ""
     environment: str = PRODUCTION
     expires: str = ""
+    versions: VersionState = VersionState()
 
     @property
     def json_state(self) -> str:
@@ -44,11 +45,17 @@ class Service(Struct, frozen=True, rename="kebab"):
 
     def as_json(self) -> Json:
         fields = to_builtins(self)
-        del fields["reported"]
+        del fields["reported"], fields["versions"]
         for optional in ("update", "expires"):
             if not fields[optional]:
                 del fields[optional]
-        return fields | {"state": self.json_state, "overdue": self.state == OVERDUE}
+        serving = self.versions.serving
+        return fields | {
+            "state": self.json_state,
+            "overdue": self.state == OVERDUE,
+            "serving-version": None if serving is None else ", ".join(serving),
+            "rejected-version": self.version if self.versions.is_rejected else None,
+        }
 
 
 def services_of(overview: Overview) -> list[Service]:
@@ -58,7 +65,7 @@ def services_of(overview: Overview) -> list[Service]:
     for node in status.nodes:
         for id_, state in node.assignments.items():
             facts = status.services.get(id_, ServiceFacts())
-            images = facts.selected_images()
+            versions = version_state(status, node, id_)
             points = backups[id_].points if id_ in backups else ()
             found.append(
                 Service(
@@ -70,9 +77,10 @@ def services_of(overview: Overview) -> list[Service]:
                     environment=facts.environment,
                     expires=facts.expires,
                     urls=facts.urls,
-                    images=images,
+                    images=facts.selected_images(),
                     update=facts.describe_updates(),
-                    version=", ".join(dict.fromkeys(map(tag_of, images.values()))),
+                    version=", ".join(versions.declared),
+                    versions=versions,
                     last_backup=points[-1].time if points else None,
                 )
             )
@@ -104,7 +112,7 @@ def _format_rows(services: Sequence[Service], now: int, screen: Screen) -> Itera
     rows = []
     for each in services:
         backup = format_ago(each.last_backup, now) if each.last_backup else ""
-        version = f"{each.version} -> {each.update}" if each.update else each.version
+        version = f"{each.versions} -> {each.update}" if each.update else str(each.versions)
         row = (each.module, each.node, each.state, " ".join(each.urls), version, backup, each.expires)
         rows.append(row[: len(headings)])
     return screen.table(headings, rows)

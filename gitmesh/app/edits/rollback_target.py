@@ -14,15 +14,10 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import git_output
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Assignment
-from gitmesh.core.model.service_outcomes import (
-    CHANGE_FAILURES,
-    ConfigOutcome,
-    ConfigResult,
-    failure_reason,
-    outcome_of_approval,
-)
+from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult, outcome_of_approval
 from gitmesh.repo.git.approved_commit import deployed_commits
 from gitmesh.repo.git.history import distinct_versions
+from gitmesh.report.outcomes import change_failure, node_running
 from gitmesh.report.status import MeshStatus
 
 ROLLBACK_TITLE, _TITLE_IN_0_4 = "Roll back ", "Rollback "
@@ -34,6 +29,8 @@ class EarlierVersion(Struct, frozen=True):
 
     earlier: Checkout
     restored: Checkout
+    ran_as: str
+    """The service's ID at that commit."""
 
 
 class SkippedConfig(Struct, frozen=True):
@@ -128,7 +125,7 @@ def previous_target(checkout: Checkout, service: Assignment, status: MeshStatus 
     doubts = ["origin could not be fetched, so later deployments may exist"] if checkout.fetch_failed else []
     if search.returned_to:
         if search.is_rollback or previous is None or deployed is not search.current:
-            unchanged = EarlierVersion(search.returned_to.version.earlier, checkout)
+            unchanged = replace(search.returned_to.version, restored=checkout)
             return RollbackTarget(unchanged, search.skipped, notes=[*doubts, *_repeat_notes(service, search)])
         doubts.append("this configuration was already undone once; to go further back, pass --to COMMIT")
     assert previous is not None and deployed is not None
@@ -149,7 +146,7 @@ def target_at(
 ) -> RollbackTarget:
     """Return the version at `revision`, even if it has failed. Raises CommandError and RepoError."""
     version = _version_at(checkout, service, revision, across_moves=True)
-    outcome = _outcomes_by_commit(checkout, service, status).get(version.earlier.commit or "")
+    outcome = _outcomes_by_commit(checkout, version.ran_as, status).get(version.earlier.commit or "")
     if outcome and outcome.reason:
         return RollbackTarget(version, notes=[f"that configuration has failed before ({outcome.reason})"])
     return RollbackTarget(version)
@@ -177,7 +174,7 @@ def _deployed_configs(
     checkout: Checkout, service: Assignment, status: MeshStatus | None
 ) -> Iterator[_DeployedConfig]:
     """Yield the service's deployed configurations, newest first. Always ends by raising CommandError."""
-    outcomes = _outcomes_by_commit(checkout, service, status)
+    outcomes = _outcomes_by_commit(checkout, service.id, status)
     commits = list(outcomes)
     paths = config_paths(checkout.mesh, service)
     changes = set(distinct_versions(checkout.folder, commits, paths))
@@ -201,11 +198,11 @@ def _has_rollback(checkout: Checkout, commits: str, paths: Sequence[str]) -> boo
 
 
 def _outcomes_by_commit(
-    checkout: Checkout, service: Assignment, status: MeshStatus | None
+    checkout: Checkout, id_: str, status: MeshStatus | None
 ) -> dict[str, ConfigOutcome | None]:
     """Return every deployed commit, newest first, with the service's latest known outcome there."""
     approvals = deployed_commits(checkout.folder, checkout.mesh.branch)
-    reported = _reported_outcomes(status, service, approvals) if status else ()
+    reported = _reported_outcomes(status, id_, approvals) if status else ()
     known = [each for each in reported if each.result is not ConfigResult.UNKNOWN]
     found: dict[str, ConfigOutcome | None] = {}
     for number, commit in approvals.items():
@@ -213,17 +210,14 @@ def _outcomes_by_commit(
     return found
 
 
-def _reported_outcomes(
-    status: MeshStatus, service: Assignment, approvals: Mapping[int, str]
-) -> Sequence[ConfigOutcome]:
+def _reported_outcomes(status: MeshStatus, id_: str, approvals: Mapping[int, str]) -> Sequence[ConfigOutcome]:
     """Return the node's list. Before format 0.5.0, only a failure of the deployed commit is known."""
-    node = next((each for each in status.nodes if each.node == service.node), None)
+    node = node_running(status, id_)
     if node is None:
         return ()
-    if service.id in node.outcomes:
-        return node.outcomes[service.id]
-    own = (each for each in node.conditions if each.subject == service.id and each.reason in CHANGE_FAILURES)
-    reason = failure_reason(own) if node.has_accepted(status.seq) else None
+    if id_ in node.outcomes:
+        return node.outcomes[id_]
+    reason = change_failure(status, node, id_)
     numbers = [number for number, commit in approvals.items() if commit == status.commit]
     return [ConfigOutcome(each, each, ConfigResult.FAILED, status.now, reason) for each in numbers if reason]
 
@@ -248,9 +242,9 @@ def _version_at(
 ) -> EarlierVersion:
     earlier, mesh = open_mesh(checkout.folder, revision, like=checkout), checkout.mesh
     if service.id in earlier.mesh.assignments:
-        return EarlierVersion(earlier, with_earlier_config(checkout, earlier, service))
+        return EarlierVersion(earlier, with_earlier_config(checkout, earlier, service), service.id)
     for each in earlier.assignments_of(service.module):
-        if each.id not in mesh.assignments and each.node in mesh.nodes:
+        if each.id not in mesh.assignments and (across_moves or each.node in mesh.nodes):
             if not across_moves:
                 raise RefusedError(
                     f"{service.id} ran on {each.node} before, and a rollback does not move services\n"
@@ -259,7 +253,7 @@ def _version_at(
                 )
             moved = _as_if_moved(earlier, each, checkout, service)
             if service.id in moved.mesh.assignments:
-                return EarlierVersion(moved, with_earlier_config(checkout, moved, service))
+                return EarlierVersion(moved, with_earlier_config(checkout, moved, service), each.id)
     raise _no_earlier_error(service)
 
 

@@ -39,9 +39,9 @@ def list_services(
     """List services with their state, URL and version.
 
     Pass the NAME of a node, module, assignment or environment to list only its services. States and backups
-    come from the nodes' signed reports. VERSION is the image tag in the current deployment; a service that is
-    not healthy may still run the previous image. An arrow points to a newer image that the weekly check
-    found.
+    come from the nodes' signed reports. VERSION is the image tag. If an earlier version still runs, the
+    deployed one is in brackets, as in `v4 (v5 rejected)`. An arrow points to a newer image that the weekly
+    check found.
 
     Exits with 0 even if a service has failed. Run `gitmesh status` for causes and fixes.
     """

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 @click.option(
     "--to",
     metavar="COMMIT",
-    shell_complete=completers.revisions,
-    help="Return to the service's configuration at this commit.",
+    shell_complete=completers.deployed_revisions,
+    help="Return to the service's configuration at this commit, as listed by `gitmesh history NAME`.",
 )
 @click.option("--yes", "-y", is_flag=True, help="Do not ask, even if other services or data are affected.")
 @pr_option

@@ -4,14 +4,31 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from pathlib import Path
 
-from gitmesh.repo.git.history import files_at
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.repo.git.history import changed_paths, files_at
 from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
+_NODE_FOLDER = re.compile(r"nodes/([a-z0-9-]+)/(?:declaration|slice)\.json")
 FETCH_SECONDS = 5.0
 """The interactive fetch timeout, after which `gitmesh plan` uses previously fetched refs."""
+
+
+class PastApproval(Struct, frozen=True):
+    """The approval `seq` of main's `commit`, signed at the Unix time `issued`."""
+
+    seq: int
+    commit: str
+    issued: int
+    at: str = ""
+    """The deploy branch's commit that published it."""
+    nodes: Sequence[str] = ()
+    """The nodes whose declaration or slice it changed, apart from their consumers on other nodes."""
 
 
 def fetch_deployed(clone: Path, branch: str) -> bool:
@@ -38,9 +55,29 @@ def approved_commit(repo: Path, branch: str) -> str | None:
     for ref in (f"refs/remotes/origin/{branch}", f"refs/heads/{branch}"):
         done = query_git(repo, "cat-file", "blob", f"{ref}:approval.json")
         if done.returncode == 0:
-            source = _approval_source(done.stdout)
-            return source[1] if source else None
+            approval = _read_approval(done.stdout)
+            return approval.commit if approval else None
     return None
+
+
+def past_approvals(repo: Path, tip: str) -> list[PastApproval]:
+    """Return the unverified approvals on the deploy branch at `tip`, newest first.
+
+    A missing branch has none. Raises `DamagedRepoError`.
+    """
+    deploys = (
+        query_git(repo, "rev-list", "--first-parent", "--parents", tip, "--").stdout.decode().splitlines()
+    )
+    with_first_parents = [" ".join(each.split()[:2]) for each in deploys]
+    changes = changed_paths(repo, with_first_parents, "approval.json", "nodes")
+    approved = {commit: paths for commit, paths in changes.items() if "approval.json" in paths}
+    blobs = files_at(repo, [f"{each}:approval.json" for each in approved])
+    found = []
+    for (at, paths), blob in zip(approved.items(), blobs, strict=True):
+        if approval := _read_approval(blob or b""):
+            folders = filter(None, map(_NODE_FOLDER.match, paths))
+            found.append(replace(approval, at=at, nodes=sorted({each[1] for each in folders})))
+    return found
 
 
 def deployed_commits(clone: Path, branch: str) -> dict[int, str]:
@@ -49,12 +86,9 @@ def deployed_commits(clone: Path, branch: str) -> dict[int, str]:
     Signatures are not verified, so commits that are not on origin's main are left out.
     Raises `DamagedRepoError`.
     """
-    history = ("rev-list", "--first-parent", f"refs/remotes/origin/{branch}", "--", "approval.json")
-    deploys = query_git(clone, *history).stdout.decode().split()
     on_main = set(query_git(clone, "rev-list", "refs/remotes/origin/main", "--").stdout.decode().split())
-    approvals = files_at(clone, [f"{each}:approval.json" for each in deploys])
-    sources = filter(None, (_approval_source(blob) for blob in approvals if blob))
-    return {seq: commit for seq, commit in sources if commit in on_main}
+    approvals = past_approvals(clone, f"refs/remotes/origin/{branch}")
+    return {each.seq: each.commit for each in approvals if each.commit in on_main}
 
 
 def default_base_revision(repo: Path) -> str:
@@ -63,8 +97,8 @@ def default_base_revision(repo: Path) -> str:
     return "origin/main" if done.stdout else "HEAD"
 
 
-def _approval_source(blob: bytes) -> tuple[int, str] | None:
-    """Return an approval's number and source commit, or None if it is malformed."""
+def _read_approval(blob: bytes) -> PastApproval | None:
+    """Return an approval's own fields, or None if it is malformed."""
     # Imported lazily: checking a mesh that was never deployed reads no signed documents.
     from gitmesh.trust.envelope import DocumentKind, read_unverified
     from gitmesh.trust.errors import VerificationError
@@ -74,7 +108,9 @@ def _approval_source(blob: bytes) -> tuple[int, str] | None:
     except VerificationError:
         return None
     match payload:
-        case {"seq": int(seq), "source": {"commit": str(commit)}} if _COMMIT.fullmatch(commit):
-            return seq, commit
+        case {"seq": int(seq), "issued": int(issued), "source": {"commit": str(commit)}} if _COMMIT.fullmatch(
+            commit
+        ):
+            return PastApproval(seq, commit, issued)
         case _:
             return None

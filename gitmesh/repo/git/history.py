@@ -8,7 +8,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO
 
-from gitmesh.repo.git.run import DamagedRepoError, environment, git_command_for
+from gitmesh.repo.git.run import DamagedRepoError, environment, git_command_for, query_git
 
 
 def first_parents(repo: Path, tip: str) -> tuple[str, ...]:
@@ -36,6 +36,26 @@ def _git_output_lines(repo: Path, *arguments: str) -> tuple[str, ...]:
     if done.returncode:
         raise _incomplete_history_error(repo)
     return tuple(done.stdout.splitlines())
+
+
+def changed_paths(repo: Path, commits: Sequence[str], *within: str) -> dict[str, list[str]]:
+    """Return the paths that each commit changed, in order. Merges and commits without changes are left out.
+
+    Write `COMMIT PARENT` to compare a merge with that parent. Raises `DamagedRepoError`.
+    """
+    options = ("--stdin", "-r", "-z", "--root", "--raw", "--no-renames")
+    given = "".join(f"{each}\n" for each in commits).encode()
+    done = query_git(repo, "diff-tree", *options, "--", *within, given=given)
+    if done.returncode:
+        raise _incomplete_history_error(repo)
+    found: dict[str, list[str]] = {}
+    commit, fields = "", iter(done.stdout.decode(errors="replace").split("\0")[:-1])
+    for each in fields:
+        if each.startswith(":"):
+            found.setdefault(commit, []).append(next(fields))
+        else:
+            commit = each
+    return found
 
 
 def blob_ids_at(repo: Path, commits: Sequence[str], path: str) -> Iterator[str | None]:

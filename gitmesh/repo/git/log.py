@@ -25,6 +25,7 @@ class Commit(Struct, frozen=True):
     author: str
     when: int
     message: str
+    is_merge: bool = False
 
     @property
     def subject(self) -> str:
@@ -113,13 +114,17 @@ def is_unignored(repo: Path, path: Path) -> bool:
 def commits(repo: Path, after: str, upto: str) -> tuple[Commit, ...]:
     """Return the newest commits in `after..upto` (unbounded if `after` is ""), or () for a bad range."""
     span = f"{after}..{upto}" if after else upto
-    form = "--format=%H%x00%an%x00%ct%x00%B"
-    done = _git(repo, "log", "-z", f"--max-count={_MAX_COMMITS}", "--topo-order", form, span, "--")
+    options = ("--topo-order", "--no-show-signature")
+    form = "--format=%H%x00%an%x00%ct%x00%P%x00%B"
+    done = _git(repo, "log", "-z", f"--max-count={_MAX_COMMITS}", *options, form, span, "--")
     if done.returncode:
         return ()
     fields = done.stdout.decode("utf-8", "replace").split("\0")
-    found = zip(*[iter(fields)] * 4, strict=False)
-    return tuple(Commit(id_, author, int(when), message.strip()) for id_, author, when, message in found)
+    found = zip(*[iter(fields)] * 5, strict=False)
+    return tuple(
+        Commit(id_, author, int(when), message.strip(), " " in parents)
+        for id_, author, when, parents, message in found
+    )
 
 
 def main_line(repo: Path, after: str, upto: str) -> tuple[str, ...]:

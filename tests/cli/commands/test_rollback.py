@@ -202,6 +202,14 @@ def test_a_moved_service_takes_an_earlier_configuration_on_its_new_node(world: W
     deploy(world)
 
 
+def test_a_configuration_from_before_a_node_was_renamed(world: World) -> None:
+    good = deploy(world, "set web@sparta env.A=1")
+    deploy(world, "set web@sparta env.A=2")
+    deploy(world, "node rename sparta thebes")
+    assert roll_back(world, f"web@thebes --to {good} --yes")["rollback"]["to"] == good
+    assert open_mesh(world.mesh).mesh.assignments["web@thebes"].values["env.A"] == "1"
+
+
 @pytest.mark.parametrize(
     ("later", "warnings"),
     [("stop gitea", 0), (f"rotate {DATABASE}", 1), ("set gitea@athens env.KEY --secret", 1)],
