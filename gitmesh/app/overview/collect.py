@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.checks.trust_changes import with_trust_changes
+from gitmesh.app.overview.recent_history import recent_history
 from gitmesh.app.status.mesh_status import PublishedMesh, fetch_with_reports, status_of
 from gitmesh.app.status.pinned_tags import with_pinned_tags
 from gitmesh.app.status.query import status_errors
@@ -28,6 +29,7 @@ from gitmesh.repo.git.objects import read_files
 from gitmesh.repo.git.transport import RepoError, fetch
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
+from gitmesh.report.history import HistoryEntry
 from gitmesh.report.overview import Overview
 from gitmesh.report.web.model import DeployedChange, MeshSnapshot
 from gitmesh.trust.documents import WHOLE_REF
@@ -63,6 +65,7 @@ def collect_snapshot(
                 digest=published.head.deploy_sha256,
                 record=published.record,
                 changes=origin.with_cache_repair(history.fetch_changes),
+                history=history.entries,
                 resolution=history.current_resolution(),
                 active=[each for each in sorted(published.nodes()) if published.is_active(each)],
             )
@@ -76,11 +79,13 @@ class _HistoryReader:
         self.commit = published.head.approval.source.commit
         self.meshes: dict[str, Mesh] = {}
         self.current: Resolution | None = None
+        self.entries: Sequence[HistoryEntry] = ()
 
     def fetch_changes(self) -> list[DeployedChange]:
         origin, published, head = self.origin, self.published, self.published.head
         fetch_main(origin.cache, origin.url, origin.access)
         tip = fetch(origin.cache, origin.url, [WHOLE_REF], access=origin.access).get(WHOLE_REF)
+        self.entries = recent_history(origin.cache, tip, head.approval.seq, published.record) if tip else ()
         # The clone's roots anchor the chain, and the branch supplies any that the clone has not pulled.
         files = {**published.branch, **published.checkout.files}
         roots = {path: blob for path, blob in files.items() if path.startswith("trust/")}

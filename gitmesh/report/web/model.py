@@ -10,7 +10,11 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.git.log import Commit
+from gitmesh.report.history import HistoryEntry
 from gitmesh.report.overview import Overview
+
+MAX_HISTORY = 10
+"""The number of entries on a service's page."""
 
 
 class DeployedChange(Struct, frozen=True, kw_only=True):
@@ -28,6 +32,11 @@ class DeployedChange(Struct, frozen=True, kw_only=True):
     """The owner of each key that signed the approval, or "" if none is recorded."""
     plan: MeshPlan | None = None
 
+    @property
+    def edits(self) -> Sequence[Commit]:
+        """Return the commits that people wrote, without the merges that brought them to main."""
+        return [each for each in self.commits if not each.is_merge] or self.commits
+
 
 class MeshSnapshot(Struct, frozen=True, kw_only=True):
     """Everything that the pages show. `changes` starts with the current deployment."""
@@ -37,6 +46,8 @@ class MeshSnapshot(Struct, frozen=True, kw_only=True):
     """The digest of the current deploy, which determines all fields below."""
     record: Record
     changes: Sequence[DeployedChange]
+    history: Sequence[HistoryEntry] = ()
+    """The latest entries of each deployed service, newest first and without outcomes."""
     resolution: Resolution | None
     """None if the deployed commit is no longer on main."""
     active: Sequence[str]

@@ -5,22 +5,27 @@ The pages have more readers than the repository, so they omit free text unless m
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from functools import cache
 from pathlib import PurePosixPath
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
+from msgspec.structs import replace
 
 from gitmesh import __version__
-from gitmesh.core.model.ids import assignment_of
+from gitmesh.core.model.condition import Condition, Severity
+from gitmesh.core.model.container_settings import Setting, settings_of
+from gitmesh.core.model.ids import assignment_of, module_of
 from gitmesh.core.plan.requirement_values import operator_facts
 from gitmesh.core.resolve.bindings import Binding
-from gitmesh.core.resolve.explanation import explain_choices
+from gitmesh.core.resolve.explanation import Explanation, explain_choices
 from gitmesh.report import plan, what_if
 from gitmesh.report.backups import backups_are_off, backups_of, format_size
 from gitmesh.report.causes import Cause, fold_causes, subject_node
 from gitmesh.report.graph import build_graph
+from gitmesh.report.hint import Hint
+from gitmesh.report.history import SHORT_COMMIT, HistoryEntry, with_outcomes
 from gitmesh.report.newer_images import image_notes
 from gitmesh.report.nodes import capacity_figures
 from gitmesh.report.overview import deploy_progress, describe_cause, suggested_commands
@@ -31,7 +36,7 @@ from gitmesh.report.states import TONES
 from gitmesh.report.status import collapse_remarks
 from gitmesh.report.uses import describe_losses
 from gitmesh.report.web.diagram import diagram_boxes, unhealthy_first
-from gitmesh.report.web.model import MeshSnapshot
+from gitmesh.report.web.model import MAX_HISTORY, MeshSnapshot
 from gitmesh.report.wording import in_utc, join_with_and, pluralize
 
 PAGE_FOLDERS = {"services": "service.html", "nodes": "node.html", "deploys": "deploy.html"}
@@ -53,7 +58,6 @@ _FILTERS = (
     in_utc,
     join_with_and,
     pluralize,
-    suggested_commands,
     plan.heading,
     plan.outline,
     what_if.move_steps,
@@ -80,7 +84,9 @@ def _environment() -> Environment:
         auto_reload=False,
     )
     environment.filters.update({each.__name__: each for each in _FILTERS})
-    environment.globals.update(version=__version__, seat_effects=what_if.SEAT_EFFECTS, state_tones=TONES)
+    environment.globals.update(
+        version=__version__, seat_effects=what_if.SEAT_EFFECTS, state_tones=TONES, short_commit=SHORT_COMMIT
+    )
     return environment
 
 
@@ -123,6 +129,14 @@ class SiteRenderer:
                 names.update(node.assignments)
             for name in names | set(map(subject_node, names)):
                 self.causes[name].append(cause)
+        self.down = set(overview.down)
+        self._replicas = Counter(each.module for each in self.services.values())
+        self._history: dict[str, list[HistoryEntry]] = defaultdict(list)
+        self.outcomes: dict[str, Counter[str]] = defaultdict(Counter)
+        """The number of changed services with each outcome, by deployed commit."""
+        for entry in with_outcomes(snapshot.history, self.status):
+            self._history[module_of(entry.service)].append(entry)
+            self.outcomes[entry.commit][entry.outcome] += 1
         pages = (f"{folder}/{name}.html" for folder in PAGE_FOLDERS for name in getattr(self, folder))
         # The index is written last, so that its links always work.
         self.paths = dict.fromkeys(("overview.css", "overview.js", "overview.svg", *pages, "index.html"))
@@ -144,7 +158,35 @@ class SiteRenderer:
         resolution = self.snapshot.resolution
         facts = list(operator_facts(resolution.reader, self._bindings[id_])) if resolution else []
         values = ValueFilter([(each.key, each.value) for each in facts], free_text=self.free_text)
-        return {each.key: values.setting(each) for each in facts}
+        secrets = {each.key.text: "(secret)" for each in self._container_settings(id_) if each.secret}
+        return {each.key: values.setting(each) for each in facts} | secrets
+
+    def requirements_of(self, id_: str) -> list[Explanation]:
+        """Return the service's requirements, without those that only carry a variable or a limit."""
+        settings = {f"{id_}.{each.requirement.name}" for each in self._container_settings(id_)}
+        return [each for each in self.requirements[id_] if each.id not in settings]
+
+    def _container_settings(self, id_: str) -> list[Setting]:
+        if (resolution := self.snapshot.resolution) is None or id_ not in self.requirements:
+            return []
+        return settings_of(resolution.mesh, resolution.mesh.assignments[id_])
+
+    def history_of(self, id_: str) -> list[HistoryEntry]:
+        """Return the service's entries, including those from the nodes that it has left."""
+        named = self._history[module_of(id_)]
+        return [each for each in named if each.service == id_ or each.service not in self.services][
+            :MAX_HISTORY
+        ]
+
+    def argument_for(self, id_: str) -> str:
+        """Return the shortest name that selects the service in a command."""
+        return module_of(id_) if self._replicas[module_of(id_)] == 1 else id_
+
+    def commands_for(self, condition: Condition) -> list[Hint]:
+        """Return a problem's commands. A wait gets those that apply once it is overdue."""
+        if condition.severity is Severity.WAITING:
+            condition = replace(condition, severity=Severity.OVERDUE)
+        return suggested_commands(condition, self.status)
 
     def services_named(self, ids: Iterable[str]) -> list[Service]:
         return unhealthy_first(self.services[each] for each in ids)

@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.overview.serve import OverviewServer
 from gitmesh.app.overview.write import write_site
+from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.report.causes import Cause
 from gitmesh.report.web.model import MeshSnapshot
 from gitmesh.report.web.pages import SiteRenderer
 from tests.cli.mesh_setup import gitmesh
@@ -47,7 +49,9 @@ def get(server: OverviewServer, path: str = "/", host: str = "localhost:1234") -
     [
         ("index.html", "problems", ["nodes/sparta.html", "gitmesh doctor", "gitmesh logs gitea@athens"]),
         ("index.html", "services", ['href="https://git.example.org"']),
-        (GITEA, "requirements", ["postgres@sparta", "Pinned", "env.GREETING"]),
+        (GITEA, "requirements", ["postgres@sparta", "Pinned"]),
+        (GITEA, "commands", ["logs gitea --requests", "top gitea", "restart gitea", "rollback gitea"]),
+        (GITEA, "history", ["&lt;img id=", "gitmesh rollback gitea --to "]),
         (GITEA, "settings", ["web.name", "git.example.org", "env.GREETING"]),
         (GITEA, "data", ["/var/lib/mesh/gitea/data", "gitea_athens at postgres@sparta"]),
         (GITEA, "backups", ["1a2b3c4d"]),
@@ -61,6 +65,17 @@ def get(server: OverviewServer, path: str = "/", host: str = "localhost:1234") -
 )
 def test_page_content(files: dict[str, bytes], page: str, id_: str, expected: list[str]) -> None:
     assert [each for each in expected if each not in section(files[page], id_)] == []
+
+
+def test_a_variable_is_not_a_requirement(files):
+    assert "GREETING" not in section(files[GITEA], "requirements")
+
+
+def test_a_wait_has_commands(snapshot):
+    wait = Condition("gitea@athens", Reason.AWAITS_BACKEND, "waits")
+    overview = replace(snapshot.overview, causes=[Cause(wait)])
+    page = SiteRenderer(replace(snapshot, overview=overview)).render(GITEA)
+    assert "gitmesh logs gitea@athens" in section(page, "problems")
 
 
 def test_renewal_shares_the_page_of_its_commit(snapshot: MeshSnapshot) -> None:

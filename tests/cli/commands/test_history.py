@@ -1,0 +1,205 @@
+"""`gitmesh history` and the serving version, from real deployments and the reports of real pulls."""
+
+from __future__ import annotations
+
+import re
+
+import click
+import pytest
+
+from gitmesh.app.overview import recent_history
+from gitmesh.cli.main import cli
+from gitmesh.core.model.condition import Reason
+from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.pull.steps import apply
+from gitmesh.report.web.pages import SiteRenderer
+from tests.cli.commands.test_rollback import changed_since, deploy, roll_back
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.test_json_schemas import validated_json
+from tests.host.pull.test_rollback import GreetingRuntime, create_runtime
+from tests.report.web.conftest import snapshot_of
+from tests.world import DATABASE, DAY, World, git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+MODULE = """\
+module: web
+containers:
+  web:
+    image: docker.io/library/web:v%d@sha256:%s
+    env: {GREETING: %s}
+"""
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    monkeypatch.setattr(apply, "create_runtime", create_runtime)
+    made = World.begin(tmp_path)
+    monkeypatch.setattr("time.time", lambda: made.now)
+    made.write("assignments/athens/web.yaml", "")
+    return made
+
+
+def write_version(world, number, greeting="good"):
+    world.write("modules/web/module.yaml", MODULE % (number, str(number) * 64, greeting))
+
+
+def release(world, number, greeting="good"):
+    write_version(world, number, greeting)
+    commit = deploy(world)
+    settle(world)
+    return commit
+
+
+def settle(world, node="athens"):
+    for _ in range(2):
+        world.pull(node, world.pass_time(150))
+
+
+def history(world, *arguments, repo=None):
+    done = gitmesh("history", *arguments, "--repo", repo or world.mesh, "--format=json")
+    assert done.exit_code == 0, (done.output, done.exception)
+    return validated_json("history", done)["history"]
+
+
+def columns(entries, *keys):
+    return [tuple(each[key] for key in keys) for each in entries]
+
+
+def versions(world):
+    (web,) = validated_json("list", gitmesh("list", "web", "--repo", world.mesh, "--format=json"))["services"]
+    row = gitmesh("list", "web", "--repo", world.mesh).stdout.splitlines()[1]
+    return web["version"], web["serving-version"], web["rejected-version"], re.split("  +", row)[4]
+
+
+def commit_as(world, author, subject):
+    git(world.mesh, "add", "-A")
+    git(world.mesh, "commit", "-qm", subject, f"--author={author} <a@example.org>")
+
+
+def test_outcomes_and_the_serving_version(world, monkeypatch):
+    good = release(world, 4)
+    assert versions(world) == ("v4", "v4", None, "v4")
+    bad = release(world, 5, "bad")
+    assert versions(world) == ("v5", "v4", "v5", "v4 (v5 rejected)")
+    snapshot_of(world)  # the overview continues from here
+    release(world, 4, "bad-setting")
+    assert versions(world) == ("v4", "v4", "v4", "v4 (change rejected)")
+
+    def fetch(_runtime, filled, container):
+        if ":v6@" in filled.containers[container].spec.image:
+            raise ContainerError("manifest unknown", Reason.IMAGE_UNAVAILABLE)
+
+    monkeypatch.setattr(GreetingRuntime, "fetch", fetch)
+    release(world, 6)
+    assert versions(world) == ("v6", "v4", "v6", "v4 (v6 rejected)")
+    assert "v4" in gitmesh("status", "--repo", world.mesh).stdout
+    write_version(world, 7)
+    deploy(world)
+    assert versions(world) == ("v7", None, None, "v7")
+
+    entries = history(world, "web")
+    assert columns(entries, "version", "outcome", "reason") == [
+        ("v7", "unknown", None),
+        ("v6", "failed", "image-unavailable"),
+        ("v4", "failed", "rolled-back"),
+        ("v5", "failed", "rolled-back"),
+        ("v4", "healthy", None),
+    ]
+    assert [each["commit"] for each in entries[-2:]] == [bad, good]
+
+    site = SiteRenderer(snapshot_of(world))
+    assert [each.as_json() for each in site.history_of("web@athens")] == entries
+    page = site.render("services/web@athens.html").decode()
+    assert re.findall(r"gitmesh rollback web --to (\w+)", page) == [good[:10]]
+    monkeypatch.setattr(recent_history, "ServiceHistory", None)  # a rebuild must not read the history again
+    assert SiteRenderer(snapshot_of(world)).render("services/web@athens.html").decode() == page
+    roll_back(world, f"web --to {good[:10]} --yes")
+    assert not changed_since(world, good)
+
+
+def test_older_formats_show_only_the_current_outcome(world):
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    release(world, 4)
+    assert columns(history(world, "web"), "outcome") == [("healthy",)]
+    release(world, 5, "bad")
+    assert columns(history(world, "web"), "outcome") == [("failed",), ("unknown",)]
+    assert versions(world) == ("v5", None, "v5", "previous (v5 rejected)")
+
+
+def test_history_follows_a_service_until_its_removal(world):
+    release(world, 1)
+    bad = release(world, 2, "bad")
+    release(world, 3)
+    for command in ("stop web", "resume web", "move web delphi"):
+        deploy(world, command)
+        settle(world)
+    settle(world, "delphi")
+    done = gitmesh("rollback", "web", "--to", bad, "--yes", "--repo", world.mesh)
+    assert done.exit_code == 0 and Reason.ROLLED_BACK in done.stderr
+    git(world.mesh, "checkout", ".")
+    deploy(world, "remove web")
+    assert columns(history(world, "web"), "service", "event", "outcome") == [
+        ("web@delphi", "removed", "removed"),
+        ("web@delphi", "moved", "healthy"),
+        ("web@athens", "resumed", "unknown"),
+        ("web@athens", "stopped", "stopped"),
+        ("web@athens", "changed", "healthy"),
+        ("web@athens", "changed", "failed"),
+        ("web@athens", "added", "healthy"),
+    ]
+    assert len(history(world, "web@delphi")) == 2
+
+
+def test_only_a_services_own_changes_are_listed(world):
+    write_version(world, 1)
+    world.write("assignments/athens/second.yaml", "module: web\n")
+    deploy(world)
+    rotation = deploy(world, f"rotate {DATABASE}")
+    world.deploy(world.pass_time(2 * DAY))
+    for value in "123":
+        deploy(world, f"set second env.A={value}")
+    deploy(world, "remove gitea")
+    assert columns(history(world, "web"), "event") == [("added",)]
+    assert columns(history(world, "postgres"), "event") == [("added",)]
+    assert columns(history(world, "gitea"), "event", "commit")[1] == ("secret", rotation)
+    assert columns(history(world, "--limit=2"), "service") == [("gitea@athens",), ("second@athens",)]
+    assert gitmesh("history", "wep", "--repo", world.mesh).exit_code == 2
+    (option,) = (each for each in cli.get_command(None, "rollback").params if each.name == "to")
+    context = click.Context(cli)
+    context.params = {"repo": world.mesh, "service": "gitea"}
+    assert [each.value for each in option.shell_complete(context, rotation[:6])] == [rotation[:10]]
+
+
+def test_authors_are_those_who_edited_the_service(world):
+    write_version(world, 1)
+    deploy(world)
+    git(world.mesh, "switch", "-qc", "topic")
+    write_version(world, 2)
+    commit_as(world, "Ada\u202e", "Try \x1b[2Jv2")
+    world.edit("assignments/athens/gitea.yaml", ["values", "env.A"], "1")
+    commit_as(world, "Grace", "Configure gitea")
+    git(world.mesh, "switch", "-q", "main")
+    git(world.mesh, "merge", "--no-ff", "--no-commit", "topic")
+    merge = deploy(world)
+    (entry,) = history(world, "web", "-n1")
+    assert entry["commit"] == merge
+    assert columns(entry["commits"], "author", "subject") == [("Ada\u202e", "Try \x1b[2Jv2")]
+    text = gitmesh("history", "--repo", world.mesh).stdout
+    assert "Grace" in text and "Ada" in text and text.replace("\n", "").isprintable()
+
+
+def test_incomplete_clones_list_what_they_have(world, tmp_path):
+    for number in (1, 2):
+        write_version(world, number)
+        deploy(world)
+    shallow = tmp_path / "shallow"
+    git(
+        tmp_path, "clone", "-q", "--depth=1", "--no-single-branch", "-b", "main", world.bare.as_uri(), shallow
+    )
+    write_version(world, 3)
+    deploy(world)
+    entries = history(world, "web", repo=shallow)
+    assert columns(entries, "version", "event") == [("v3", "changed"), ("v2", "earliest")]
+    assert [len(each["commits"]) for each in entries] == [1, 0]
+    world.bare.rename(tmp_path / "away")
+    assert history(world, "web", repo=shallow) == entries
