@@ -6,7 +6,7 @@ rollback, this verifies no signatures.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -76,7 +76,7 @@ class ServiceHistory:
         self._repo = repo
         self._approvals = past_approvals(repo, tip)
         self._sources = {module_of(id_): each.instance_of for id_, each in record.assignments.items()}
-        self._ranges: dict[int, tuple[Sequence[Commit], Mapping[str, Sequence[str]]]] = {}
+        self._ranges: dict[int, tuple[tuple[Commit, ...], dict[str, list[str]]]] = {}
         self._bases: dict[int, str] = {}
         base = newest = ""
         for each in reversed(self._approvals):
