@@ -31,6 +31,11 @@ class Webhook:
                 self.send_header("Retry-After", hook.retry_after)
                 self.end_headers()
 
+            def do_GET(self) -> None:
+                hook.requests += 1
+                self.send_response(hook.code)
+                self.end_headers()
+
             def log_message(self, *_: object) -> None:
                 """Suppress request logging."""
 

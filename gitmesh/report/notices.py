@@ -14,17 +14,20 @@ from msgspec import Struct
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, NoticeTiming
-from gitmesh.report.causes import preview_of, subject_node
+from gitmesh.report.causes import Cause, preview_of, subject_node
 from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.safe import safe
+from gitmesh.report.status import MeshStatus
 from gitmesh.report.wording import in_utc
 
 _EXPIRES = "expires: "
-NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=_EXPIRES)
+TEST_KEY = "test: "
+NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=(_EXPIRES, TEST_KEY))
 """A problem counts as resolved only after ten minutes, so a flapping problem sends one message."""
 _MAX_MESSAGE_BYTES = 1800
 """Discord rejects more than 2,000 characters, and ntfy more than 4,096 bytes."""
 _DISCORD_SUPPRESS_EMBEDS = 4
+_MAX_SUBJECT = 100
 _HEAD_BYTES, _TAIL_BYTES = 300, 500
 """What a long notice keeps. It starts with the problem, and ends with the advice."""
 _GROUP_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
@@ -55,11 +58,7 @@ def problems_in(overview: Overview) -> OpenProblems:
         for stage in each.reached_stages(status.now)
     }
     for cause in overview.causes:
-        if preview_of(cause, status):
-            continue
-        is_exposed = any(each.reason is Reason.CREDENTIAL_EXPOSED for each in cause.follow)
-        is_intended = cause.condition.reason is Reason.NODE_REVOKED and not is_exposed
-        if cause.condition.severity.needs_attention and not is_intended:
+        if cause.condition.severity.needs_attention and not is_expected(cause, status):
             key = _problem_key(cause.condition)
             found[key] = "; ".join(filter(None, (found.get(key), describe_cause(cause))))
     # A problem is not resolved if it became a wait, now has another cause, or its node is not reporting.
@@ -67,6 +66,13 @@ def problems_in(overview: Overview) -> OpenProblems:
     return OpenProblems(
         found, (*hidden, *(f"{node.node} " for node in status.nodes if node.note or node.silent))
     )
+
+
+def is_expected(cause: Cause, status: MeshStatus) -> bool:
+    """Return whether the cause is confined to a preview, or is a completed revocation."""
+    is_exposed = any(each.reason is Reason.CREDENTIAL_EXPOSED for each in cause.follow)
+    is_intended = cause.condition.reason is Reason.NODE_REVOKED and not is_exposed
+    return is_intended or preview_of(cause, status) is not None
 
 
 def _problem_key(condition: Condition) -> str:
@@ -88,12 +94,7 @@ def chat_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
 
     Each service ignores the others' keys, so no setting is needed to select one.
     """
-    notices = [
-        *(each.text for each in news.new.values()),
-        *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
-        *(f"resolved: {each.text}" for each in news.over.values()),
-    ]
-    texts = [_escape_for_chat(each) for each in dict.fromkeys(notices)]  # an expiry's stages share one text
+    texts = [_escape_for_chat(each) for each in _notice_texts(news)]
     fitting = sum(size <= _MAX_MESSAGE_BYTES for size in accumulate(len(each.encode()) + 1 for each in texts))
     more = [f"and {len(texts) - fitting} more: gitmesh status"] if texts[fitting:] else []
     message = "\n".join([f"{mesh}:", *texts[:fitting], *more])
@@ -110,6 +111,24 @@ def chat_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
         "allowed_mentions": {"parse": []},
         "flags": _DISCORD_SUPPRESS_EMBEDS,
     }
+
+
+def mail_text(mesh: str, news: DueNotices) -> tuple[str, str]:
+    """Return the subject and the plain-text body of an email."""
+    texts = [_safe_lines(each) for each in _notice_texts(news)]
+    headline = texts[0].partition("\n")[0].replace("=?", "= ?")  # mail programs would decode an encoded word
+    shown = headline if len(headline) <= _MAX_SUBJECT else f"{headline[:_MAX_SUBJECT]}..."
+    more = f" (and {len(texts) - 1} more)" if texts[1:] else ""
+    return f"{mesh}: {shown}{more}", "\n\n".join(texts) + "\n"
+
+
+def _notice_texts(news: DueNotices) -> list[str]:
+    notices = [
+        *(each.text for each in news.new.values()),
+        *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
+        *(f"resolved: {each.text}" for each in news.over.values()),
+    ]
+    return list(dict.fromkeys(notices))  # an expiry's stages share one text
 
 
 def notices_json(news: DueNotices) -> dict[str, Json]:

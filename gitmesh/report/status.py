@@ -11,6 +11,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
@@ -51,6 +52,8 @@ STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STOPPED
 """
 
 
+ALERTS = "alerts"
+"""The bundled module whose job sends alerts."""
 RETIRED = "retired"
 """The `note` of a node that was revoked as planned, and has no assignments."""
 REVOKED = "revoked"
@@ -199,10 +202,19 @@ class MeshStatus(Struct, frozen=True):
     rollouts: Sequence[RolloutProgress] = ()
     lacks_backup_settings: bool = False
     """Whether the clone's mesh.yaml has no `backup` section."""
+    lacks_webhooks: bool = False
+    """Whether the clone's mesh.yaml has no `notify` section."""
     previews: Collection[str] = ()
     """The disposable assignments."""
     restores: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The commands that restore each assignment whose data is missing, if backups have it."""
+
+    @property
+    def alerters(self) -> list[str]:
+        """Return the alerts services that are not stopped."""
+        states = {id_: state for node in self.nodes for id_, state in node.assignments.items()}
+        modules = {id_: facts.instance_of or module_of(id_) for id_, facts in self.services.items()}
+        return [id_ for id_, module in modules.items() if module == ALERTS and states.get(id_) != STOPPED]
 
     @property
     def warnings(self) -> list[str]:

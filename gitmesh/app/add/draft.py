@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Protocol
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.add.environment import omitted_setting_notes, share_mesh_wide_providers, storage_to_duplicate
@@ -39,7 +39,7 @@ from gitmesh.app.workspace.shipped import contract_paths, reads_current_definiti
 from gitmesh.catalogue.bundled import contracts_of, module_path, origin_of, release_files
 from gitmesh.catalogue.listing import list_entries
 from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import PRODUCTION, Module, Node
+from gitmesh.core.model.mesh import PRODUCTION, Module, Node, Requirement
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.core.model.route import FORWARD_AUTH, with_sign_in
 from gitmesh.core.resolve.seats import GUARDED_SEATS
@@ -90,6 +90,8 @@ class Addition(Struct, frozen=True):
     wishes: AssignOptions
     prompter: AssignPrompter | None
     listener: DraftListener
+    secrets: Mapping[str, Secret] = field(default_factory=dict)
+    """The values of supplied secrets, by requirement. They enable the optional ones."""
 
     def prepare(self, node: str | None) -> tuple[str, Checkout]:
         """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
@@ -129,8 +131,10 @@ class Addition(Struct, frozen=True):
         if not self.head.services_running(self.source):
             base = base.with_files(copy_spreads(base, self.source, self.listener.progress))
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
-        if id_ not in self.head.mesh.assignments or self.wishes != AssignOptions():
+        if id_ not in self.head.mesh.assignments or self.wishes != AssignOptions() or self.secrets:
             wishes = self.wishes if id_ in base.mesh.assignments else self._with_defaults(base, module, node)
+            enabled = [name for name in self.secrets if _supplied_requirement(module, name).optional]
+            wishes = replace(wishes, uses=(*wishes.uses, *enabled))
             draft, _ = draft_assignment(base, module, node, wishes)
             for contract in sorted(set(_unprovided(draft.after(), id_).values())):
                 draft.checkout = self._with_provider(draft.checkout, contract, node)
@@ -216,14 +220,22 @@ class Addition(Struct, frozen=True):
         name = module if is_first else f"{module}-{environment}"
         self.listener.show_notes([f"{reason}, so {name} will be added too"])
         source, wishes = source_module(base, name, module), AssignOptions(environment=environment)
-        provider = replace(self, name=name, source=source, head=base, wishes=wishes)
+        provider = replace(self, name=name, source=source, head=base, wishes=wishes, secrets={})
         return provider._draft(None if self.tree.assignments_of(name) else node)[1]
 
     def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
-        """Add the secrets that the operator supplies, from an earlier `gitmesh hand` or a prompt."""
+        """Add the secrets that the operator supplies, as an option, with `gitmesh hand` or at a prompt."""
+        resolved = base.resolve()[0].secrets if self.secrets else {}
+        given = {
+            resolved[key].handed: value
+            for name, value in self.secrets.items()
+            if (key := f"{id_}.{name}") in resolved
+        }
         for name in _supplied_secrets(base, id_):
             path = f"handed/{name}.yaml"
-            if self.tree.files.get(path) not in (None, base.files.get(path)):
+            if name in given:
+                base = base.with_files(hand_secret(base, name, partial(given.__getitem__, name)).changes)
+            elif self.tree.files.get(path) not in (None, base.files.get(path)):
                 base = base.with_files({each: self.tree.files.get(each) for each in (path, RULES)})
             elif self.prompter and name not in base.mesh.handed:
                 base = base.with_files(
@@ -364,6 +376,21 @@ def _unprovided(after: Checkout, id_: str) -> dict[str, str]:
         if f"{id_}.{name}" in refused and (modules := providing_modules(mesh, each.contract))
         if not any(map(after.services_running, modules))
     }
+
+
+def _supplied_requirement(module: Module, name: str) -> Requirement:
+    """Return the requirement for a secret that the operator supplies, or raise UsageError."""
+    supplied = {key: each for key, each in module.requires.items() if _is_supplied(each)}
+    if name not in supplied:
+        known = ", ".join(supplied) or "none"
+        raise UsageError(
+            f"`{name}` is not a secret that you supply\nsuch secrets of `{module.name}`: {known}"
+        )
+    return supplied[name]
+
+
+def _is_supplied(requirement: Requirement) -> bool:
+    return requirement.contract == "secret" and requirement.asks.get("source") == ("operator",)
 
 
 def _missing_secrets(after: Checkout, id_: str) -> list[str]:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh import fsops
+from gitmesh.app.add.alerts import AlertPrompter, AlertSetup, await_test_message, is_bundled_alerts
 from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
 from gitmesh.app.add.instance import source_module
 from gitmesh.app.add.unfinished import added_node, adds_only
@@ -29,6 +30,7 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.trust.secret import Secret
 
 
 class AddRequest(Struct, frozen=True, kw_only=True):
@@ -44,6 +46,8 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     pull_request: bool = False
     instance_of: str | None = None
     """The module to run, if `name` is a named instance."""
+    secrets: Mapping[str, Secret] = field(default_factory=dict)
+    """The values of supplied secrets, by requirement."""
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -81,7 +85,12 @@ class AddListener(DraftListener, Protocol):
         """Report that Ctrl-C stopped the wait, which the command `resume` continues."""
 
 
-def add_service(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> AddResult:
+def add_service(
+    request: AddRequest,
+    listener: AddListener,
+    prompter: AssignPrompter | None,
+    alert_prompter: AlertPrompter | None = None,
+) -> AddResult:
     """Add the service, or resume adding it, until it runs or needs a merge or an approval."""
     name = request.name
     base = _update_clone(request, listener)
@@ -89,6 +98,11 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     if base.branch == "main" and (proposed := _find_proposed(request, base, head)):
         return proposed
     source = source_module(tree, name, request.instance_of)
+    alerts = None
+    if is_bundled_alerts(tree, source):
+        alerts = AlertSetup(name, request.wishes, request.secrets).complete(tree, alert_prompter)
+        preferred = alerts.select_node(tree, request.node)
+        request = replace(request, node=preferred, wishes=alerts.wishes, secrets=alerts.secrets)
     addition = Addition(
         name=name,
         source=source,
@@ -97,6 +111,7 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
         wishes=request.wishes,
         prompter=prompter,
         listener=listener,
+        secrets=request.secrets,
     )
     # Reported first, because an outdated module may be the reason why an option is rejected.
     listener.show_notes(list(update_notes(tree, [source])))
@@ -105,15 +120,17 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     providers = (after.mesh.assignments[each.provider].source_module for each in wired if each.provider)
     related = (source, *providers, *bundled_consumers(after, name))
     notes = [
-        *untested_notes(after, source),
+        *(() if alerts else untested_notes(after, source)),  # grades are for modules with images
         *superseded_image_notes(after, related),
         *update_notes(after, related),
+        *(alerts.risk_notes(after, f"{name}@{node}") if alerts else ()),
     ]
     listener.show_notes(notes)
     change = _confirm_change(request, base, addition, after, node, listener=listener)
-    added = _publish(request, base, change, node, listener) or _wait_until_running(
-        request, after, node, listener
-    )
+    added = _publish(request, base, change, node, listener)
+    if added is None and alerts:
+        added = _test_alerts(request, after, node, listener)
+    added = added or _wait_until_running(request, after, node, listener)
     added = replace(added, connections=wired, notes=[*notes, *added.notes])
     if added.secret is None:
         return added
@@ -234,10 +251,7 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
         listener.wait_interrupted(again)
         raise
     if visit is None:
-        notes = [f"{id_} is on main and is waiting for operator approval"]
-        return AddResult(
-            result="awaits-approval", assignment=id_, notes=notes, next=["gitmesh approve", again]
-        )
+        return _approval_result(id_, again)
     if site is None:
         return AddResult(result="running", assignment=id_)
     user, secret = first_login(resolution, id_)
@@ -247,6 +261,24 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
     return AddResult(
         result="running", assignment=id_, address=site.url, user=user, secret=secret, notes=notes
     )
+
+
+def _test_alerts(request: AddRequest, after: Checkout, node: str, listener: AddListener) -> AddResult:
+    """Wait for the pushed alerts service, and return the result of its test message."""
+    id_, again = f"{request.name}@{node}", f"gitmesh add {request.name} --node {node}"
+    try:
+        notes = await_test_message(after, id_, request.wait_minutes, listener.waiting)
+    except KeyboardInterrupt:
+        listener.wait_interrupted(again)
+        raise
+    if notes is None:
+        return _approval_result(id_, again)
+    return AddResult(result="running", assignment=id_, notes=notes)
+
+
+def _approval_result(id_: str, again: str) -> AddResult:
+    notes = [f"{id_} is on main and is waiting for operator approval"]
+    return AddResult(result="awaits-approval", assignment=id_, notes=notes, next=["gitmesh approve", again])
 
 
 def _local_name_notes(site: Site, visit: SiteProbe) -> Iterator[str]:

@@ -83,7 +83,8 @@ class Site(Struct, frozen=True):
         """
         local = self.name.endswith(LOCAL_SUFFIXES)
         try:
-            response = self._request(self.address if unresolved else self.name, verified=not untrusted)
+            host, context = self.address if unresolved else self.name, tls_context(verified=not untrusted)
+            response = request_page(host, self.name, self.path, context, _TIMEOUT_SECONDS)
         except socket.gaierror:
             if local and not unresolved:
                 return self.visit(untrusted=untrusted, unresolved=True)
@@ -119,21 +120,27 @@ class Site(Struct, frozen=True):
     def _unreached(self, reason: str) -> SiteProbe:
         return SiteProbe(unforwarded=reason) if self.edge_url else SiteProbe(reason)
 
-    def _request(self, host: str, *, verified: bool) -> http.client.HTTPResponse:
-        """Request the site's front page from `host` and return the closed response."""
-        context = ssl.create_default_context()
-        if not verified:
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        connection = http.client.HTTPConnection(self.name)
-        with (
-            socket.create_connection((host, 443), _TIMEOUT_SECONDS) as plain,
-            context.wrap_socket(plain, server_hostname=self.name) as connection.sock,
-        ):
-            connection.request(
-                "GET", f"{self.path}/", headers={"Connection": "close", PROBE_HEADER: PROBE_OK}
-            )
-            with connection.getresponse() as response:
-                return response
+
+def tls_context(*, verified: bool) -> ssl.SSLContext:
+    context = ssl.create_default_context()
+    if not verified:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def request_page(
+    host: str, name: str, path: str, context: ssl.SSLContext, seconds: float, *, agent: str = ""
+) -> http.client.HTTPResponse:
+    """Request the front page of the site `name` and `path` from `host`, and return the closed response."""
+    connection = http.client.HTTPConnection(name)
+    headers = {"Connection": "close", PROBE_HEADER: PROBE_OK} | ({"User-Agent": agent} if agent else {})
+    with (
+        socket.create_connection((host, 443), seconds) as plain,
+        context.wrap_socket(plain, server_hostname=name) as connection.sock,
+    ):
+        connection.request("GET", f"{path}/", headers=headers)
+        with connection.getresponse() as response:
+            return response
 
 
 def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | None]:

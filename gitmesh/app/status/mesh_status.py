@@ -397,6 +397,7 @@ def status_of(
         issued=head.deploy.issued,
         services=with_findings(service_facts(declared.values(), published.record), images),
         lacks_backup_settings=mesh.backup is None,
+        lacks_webhooks=not mesh.notify,
         previews={id_ for id_, each in published.record.assignments.items() if each.disposable},
     )
     status = without_saved_orphans(status, mesh, published.record)

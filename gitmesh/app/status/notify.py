@@ -1,27 +1,46 @@
-"""Notify the mesh's webhooks when a problem starts, daily while it lasts, and when it is resolved."""
+"""Send a message when a problem starts, daily while it lasts, and when it is resolved."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 from pathlib import Path
+from typing import Protocol
 
 from msgspec import Struct, field
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
-from gitmesh.app.status.webhook import DeliveryFailure, post_webhook
+from gitmesh.app.status.webhook import DeliveryFailure, post_webhook, request_url
 from gitmesh.core.model import codec
+from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, due_notices
 from gitmesh.report.notices import NOTICE_TIMING, OpenProblems, chat_payload, notices_json
 from gitmesh.report.wording import in_utc
+from gitmesh.trust.secret import Secret
 
 _FIRST_RETRY_SECONDS = 30
 _MAX_BACKOFF_SECONDS = 900
 _MAX_RETRY_AFTER_SECONDS = 86_400
 _RETRIES_KEY = ".retries"
 """The history file's entry for postponed deliveries. Its other keys are webhook names, which have no dot."""
+
+
+class Destination(Protocol):
+    def deliver(self, mesh: str, notices: DueNotices, now: int) -> DeliveryFailure | None:
+        """Send the notices as one message. Return None on success."""
+
+
+class WebhookDestination(Struct, frozen=True):
+    """A secret URL. `authority` is a PEM certificate to trust besides the public ones, or empty."""
+
+    url: Secret
+    authority: str = ""
+
+    def deliver(self, mesh: str, notices: DueNotices, now: int) -> DeliveryFailure | None:
+        url = self.url.reveal().decode()
+        return _post(lambda body: request_url(url, body, now, self.authority), mesh, notices)
 
 
 class _Retry(Struct, frozen=True):
@@ -40,22 +59,26 @@ class _NotifyState(Struct, frozen=True):
 
 
 def notify(
-    mesh: str, webhooks: Mapping[str, str], problems: OpenProblems, history_file: Path, now: int
+    mesh: str,
+    destinations: Mapping[str, str | Destination],
+    problems: OpenProblems,
+    history_file: Path,
+    now: int,
 ) -> Iterator[str]:
-    """Send the due notices to each webhook, record them in `history_file`, and yield delivery errors.
+    """Send the due notices to each destination, record them in `history_file`, and yield delivery errors.
 
-    `webhooks` maps names to URLs or to files that contain a URL. A later run retries undelivered notices.
-    Raises `CommandError` and `OSError`.
+    A text in `destinations` is a webhook's URL, or a file that contains one. Errors omit the part of a name
+    from `#`. A later run retries undelivered notices. Raises `CommandError` and `OSError`.
     """
     before = _load_state(history_file)
-    sent = {name: before.sent.get(name, {}) for name in webhooks}
+    sent = {name: before.sent.get(name, {}) for name in destinations}
     retries = {}
-    for name, url_or_file in webhooks.items():
-        retry = before.retries.get(name)
+    for name, destination in destinations.items():
+        retry, label = before.retries.get(name), name.partition("#")[0]
         if retry and retry.failed <= now < retry.failed + retry.delay:
             retries[name] = retry
             due = in_utc(retry.failed + retry.delay)
-            yield f"could not notify {name}: {retry.cause}; next attempt: {due}"
+            yield f"could not notify {label}: {retry.cause}; next attempt: {due}"
             continue
         carried_over = {
             key: each.text
@@ -63,23 +86,38 @@ def notify(
             if key.startswith(problems.unknown) and not each.gone
         }
         notices = due_notices({**carried_over, **problems.causes}, sent[name], now, NOTICE_TIMING)
-        failure = _deliver(url_or_file, mesh, notices, now) if notices else None
+        failure = _deliver(destination, mesh, notices, now) if notices else None
         if failure is None:
             sent[name] = notices.kept
             continue
         if failure.status is not None:
             retries[name] = _next_retry(retry, failure, now)
-        yield f"could not notify {name}: {failure.cause}"
+        yield f"could not notify {label}: {failure.cause}"
     if (after := _NotifyState(sent, retries)) != before:
         _save_state(history_file, after)
 
 
-def _deliver(url_or_file: str, mesh: str, notices: DueNotices, now: int) -> DeliveryFailure | None:
+def notified_of(key: str, history_file: Path) -> set[str]:
+    """Return the names of the destinations that have received the notice `key`."""
+    return {name for name, sent in _load_state(history_file).sent.items() if key in sent}
+
+
+def _deliver(
+    destination: str | Destination, mesh: str, notices: DueNotices, now: int
+) -> DeliveryFailure | None:
+    if isinstance(destination, str):
+        return _post(lambda body: post_webhook(destination, body, now), mesh, notices)
+    return destination.deliver(mesh, notices, now)
+
+
+def _post(
+    send: Callable[[Mapping[str, Json]], DeliveryFailure | None], mesh: str, notices: DueNotices
+) -> DeliveryFailure | None:
     """Post the notices, without the structured lists if a large outage exceeds the server's size limit."""
     chat = chat_payload(mesh, notices)
-    failure = post_webhook(url_or_file, chat | notices_json(notices), now)
+    failure = send(chat | notices_json(notices))
     if failure and failure.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
-        return post_webhook(url_or_file, chat | notices_json(DueNotices()), now)
+        return send(chat | notices_json(DueNotices()))
     return failure
 
 

@@ -62,12 +62,13 @@ def _with_preview_expiry(status: MeshStatus, checkout: Checkout) -> MeshStatus:
 
 
 @contextmanager
-def status_errors(repo: Path | None) -> Iterator[None]:
-    """Convert the errors of `collect_status` into `CommandError`."""
+def status_errors(repo: Path | None, *, advise: bool = True) -> Iterator[None]:
+    """Convert the errors of `collect_status` into `CommandError`. Advice needs a clone at `repo`."""
     try:
         yield
     except RemoteError as error:
-        raise CommandError(error.message + _git_host_advice(repo), error.command) from None
+        advice = _git_host_advice(repo) if advise else ""
+        raise CommandError(error.message + advice, error.command) from None
     except RepoError as error:
         raise CommandError(error.message, error.command) from None
     except VerificationError as error:

@@ -60,10 +60,10 @@ def await_service(
     problem = (
         f"is not ready after {minutes} min" if is_late else "cannot become ready until a problem is fixed"
     )
-    raise _not_ready_error(id_, f"{id_} {problem}\n\n{result.describe(checkout.folder)}")
+    raise not_ready_error(id_, f"{id_} {problem}\n\n{result.describe(checkout.folder)}")
 
 
-def _not_ready_error(id_: str, why: str) -> CommandError:
+def not_ready_error(id_: str, why: str) -> CommandError:
     """Return an error with the commands that undo the assignment or continue waiting."""
     module, _, node = id_.partition("@")
     undo = f"gitmesh remove {id_} --sync (the data is kept)"

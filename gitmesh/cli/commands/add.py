@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -15,10 +16,12 @@ from gitmesh.app.add.run import AddRequest, AddResult, add_service, mark_passwor
 from gitmesh.app.add.wiring import Connection
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.hand import read_secret_file, strip_newline
 from gitmesh.app.names import with_node
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
 from gitmesh.cli import completers
+from gitmesh.cli.alert_prompts import TerminalAlertPrompter
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -41,6 +44,13 @@ from gitmesh.trust.secret import Secret
     "--instance", metavar="INSTANCE", help="Run the module under this name, with its own data and secrets."
 )
 @assign_options
+@click.option(
+    "--secret",
+    "secrets",
+    multiple=True,
+    metavar="REQUIREMENT=FILE",
+    help="Supply a secret from a file, without its final newline. It is encrypted for the vault.",
+)
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @wait_option("the service to respond")
 @click.option("--on", metavar="HOST", help="SSH address of the vault node, for reading the initial password.")
@@ -55,6 +65,7 @@ def add(
     name: str | None,
     node: str | None,
     instance: str | None,
+    secrets: tuple[str, ...],
     yes: bool,
     wait: int,
     on: str | None,
@@ -83,6 +94,10 @@ def add(
     pull immediately; otherwise they pull on their timer. The initial password (the `admin` secret) is read
     over SSH and printed once, also to pipes and in JSON.
 
+    `gitmesh add alerts` asks for a webhook or an email address, and has the node send a test message. Run it
+    again to repeat the test or change the destination. In scripts, pass `--secret webhook=FILE` or
+    `--set email=ADDRESS`.
+
     On main, the clone is fast-forwarded first, and unrelated unpushed commits stop the command. On another
     branch, it commits and stops. If main is protected, it opens a pull request and stops. It also stops
     if operators must approve. After the merge, the approval or Ctrl-C, run the same command to continue.
@@ -91,7 +106,7 @@ def add(
     """
     with report_errors_as(form):
         if name is None:
-            if node or instance or yes or pr or any(options.values()):
+            if node or instance or secrets or yes or pr or any(options.values()):
                 raise UsageError("the module's NAME is missing", "gitmesh add  # lists the modules")
             _print_listing(list_entries(), form)
             return
@@ -106,12 +121,22 @@ def add(
             vault_host=on,
             read_password=not no_password,
             pull_request=pr,
+            secrets=dict(map(_read_secret_option, secrets)),
         )
         interactive = is_interactive() and form == "text"
         listener = _TerminalListener(yes=yes, interactive=interactive, err=form == "json")
-        added = add_service(request, listener, TerminalPrompter() if interactive else None)
+        prompters = (TerminalPrompter(), TerminalAlertPrompter()) if interactive else (None, None)
+        added = add_service(request, listener, *prompters)
         _print_result(added, form, listener.shown)
         mark_password_shown(request, added)
+
+
+def _read_secret_option(option: str) -> tuple[str, Secret]:
+    """Read the file of a --secret option. Errors do not quote it, because it may be the secret itself."""
+    name, _, file = option.partition("=")
+    if not (name.replace("-", "").isalnum() and os.access(file, os.R_OK)) or Path(file).is_dir():
+        raise UsageError("--secret expects REQUIREMENT=FILE, where FILE is a readable file with the value")
+    return name, strip_newline(read_secret_file(Path(file)))
 
 
 class _TerminalListener(Struct, frozen=True):

@@ -68,11 +68,11 @@ def overview(
         if folder is None and not serve:
             raise UsageError("pass a directory to write the site to, or --serve", "gitmesh overview --serve")
         if as_node:
-            from gitmesh.app.overview.node_clone import node_clone
+            from gitmesh.app.status.node_clone import node_clone
 
             if repo or credentials:
                 raise UsageError("--as-node cannot be combined with --repo or --credentials")
-            repo, credentials = stack.enter_context(node_clone(Path("/")))
+            repo, credentials = stack.enter_context(node_clone(Path("/"), "overview"))
         with progress_line() as on_progress:
             snapshot = collect_snapshot(repo, credentials, on_progress=on_progress)
             on_progress("rendering pages")

@@ -23,11 +23,14 @@ from gitmesh.app.remote.shell_steps import ShellStep, run_steps
 from gitmesh.app.roles.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.start.images import PinImagesStep
 from gitmesh.app.start.plan import StartOptions, inspect_machine, plan_first_node
+from gitmesh.cli.commands.add import add
 from gitmesh.cli.output.node_setup import offer_firewall_step, print_step
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.output.terminal import print_error
 from gitmesh.core.model import wireguard
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.report.safe import safe
+from gitmesh.report.status import ALERTS
 
 
 class _SuggestsResume(click.Command):
@@ -103,6 +106,7 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
     Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
     Each command is printed as it runs. If ufw is enabled, offers to open the node's ports; --yes accepts.
+    Finally, offers to set up alerts; --yes declines.
 
     Run the command again to resume after an interruption or `--undo`, or to correct DOMAIN. To install a new
     version, use `gitmesh upgrade`. To replace a lost first node, use `gitmesh recover`.
@@ -144,6 +148,23 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
     _run_or_preview([wait_step(first)], dry_run)
     if not dry_run:
         _print_next_steps(first, copy)
+        _offer_alerts(first, can_ask=is_interactive() and not yes)
+
+
+def _offer_alerts(first: FirstMachine, *, can_ask: bool) -> None:
+    """Offer to run `gitmesh add alerts`. The mesh works without alerts, so a failure is only printed."""
+    mesh = first.existing_mesh()
+    if mesh is None or mesh.notify or any(each.source_module == ALERTS for each in mesh.assignments.values()):
+        return
+    try:
+        if can_ask and click.confirm("\nSet up alerts by webhook or email now?", default=True):
+            click.get_current_context().invoke(add, name=ALERTS, repo=first.folder)
+            return
+    except CommandError as error:
+        print_error(error)
+    except click.Abort:
+        click.echo()
+    click.echo("to be told when something breaks:\n  gitmesh add alerts")
 
 
 def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:

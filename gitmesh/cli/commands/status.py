@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -38,6 +39,11 @@ _POLL_SECONDS = 10
     type=click.Path(path_type=Path, dir_okay=False),
     help="Send changes since the last run to the webhooks in mesh.yaml. FILE stores the state between runs.",
 )
+@click.option(
+    "--as-node",
+    is_flag=True,
+    help="With --notify, run as the job of the alerts service, which `gitmesh add alerts` sets up.",
+)
 @verbose_option
 @credentials_option
 @format_option
@@ -47,6 +53,7 @@ def status(
     verbose: bool,
     repo: Path | None,
     memory: Path | None,
+    as_node: bool,
     credentials: Path | None,
     form: str,
 ) -> None:
@@ -58,9 +65,16 @@ def status(
     Exits with 0 if nothing has failed, even if services are waiting; 1 if something failed or is overdue, or
     origin cannot be read; and 75 if the deployment has expired or fails verification.
 
-    Run it with `--notify` on a timer to be notified when a problem starts, daily while it lasts, and when it
-    is resolved.
+    To be notified when a problem starts, daily while it lasts, and when it is resolved, run `gitmesh add
+    alerts`, or run this command with `--notify` on a timer. With `--as-node`, it also probes the nodes and
+    sites, prints no status, and exits with 1 only if it cannot deliver.
     """
+    if as_node:
+        if memory is None or names or watch or repo or credentials or form != "text":
+            raise UsageError("--as-node needs --notify, and accepts no other option", "gitmesh add alerts")
+        _run_alerts_job(memory)
+        return
+
     from gitmesh.app.remote.access import ssh_prefix_lookup
     from gitmesh.app.status.query import expand_environments, expiry_error, filter_status, read_status
     from gitmesh.cli.output.screen import stdout_screen
@@ -94,6 +108,18 @@ def status(
         if stale or not (watch and overview.under_way):
             sys.exit(stale.exit_code if stale else int(overview.wrong))
         sleep(_POLL_SECONDS)
+
+
+def _run_alerts_job(history: Path) -> None:
+    """Run the job. Its failure appears in the node's report, and therefore in the status."""
+    from gitmesh.app.alerts.job import run_alerts
+    from gitmesh.app.alerts.settings import RECONFIGURE
+
+    outcome = run_alerts(Path("/"), history, os.environ)
+    for note in outcome.unwatched:
+        click.echo(f"warning: {note}", err=True)
+    if outcome.errors:
+        raise CommandError("\n".join(outcome.errors), RECONFIGURE)
 
 
 def _notify(repo: Path | None, result: Overview | CommandError, history: Path | None) -> None:

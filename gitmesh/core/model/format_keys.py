@@ -116,7 +116,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "within": FIRST_RELEASE,
     },
     KeyScope.IMAGE: {"maintained": V0_5},
-    KeyScope.JOB: {"image": V0_2, "after": V0_2, "at": V0_4},
+    KeyScope.JOB: {"image": V0_2, "after": V0_2, "at": V0_4, "when": V0_5},
     KeyScope.PROVIDES: {"edge-certificate": V0_4},
     KeyScope.ADAPTER: {"at": V0_2},
 }
@@ -129,6 +129,7 @@ NEW_USES: Mapping[tuple[KeyScope, str], str] = {
     (KeyScope.REQUIREMENT, "owner"): "if a directory omits it",
     (KeyScope.REQUIREMENT, "mesh"): "if it is `registry`",
     (KeyScope.JOB, "at"): "if it is `release`",
+    (KeyScope.JOB, "when"): "if the job has `host`",
     (KeyScope.ADAPTER, "at"): "if it gives `edge` a directory",
 }
 """The keys that need their release only when they are used in this way."""

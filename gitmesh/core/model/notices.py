@@ -24,13 +24,13 @@ class NoticeHistory(Struct, frozen=True):
 class NoticeTiming(Struct, frozen=True):
     """Seconds before the `first` notification, a reminder (`again`) and the resolution (`over`).
 
-    Keys that start with `once` get no reminders.
+    Keys that start with an entry of `once` get no reminders.
     """
 
     again: int
     first: int = 0
     over: int = 0
-    once: str = "\0"
+    once: tuple[str, ...] = ()
 
 
 class DueNotices(Struct, frozen=True):

@@ -116,6 +116,10 @@ def _check_containers(gate: KeyGate, module: Module) -> Iterator[Refusal]:
                 yield from gate.check(KeyScope.CONTAINER, f"{key}.{option}", subject, use, at)
     for name, job in module.jobs.items():
         subject = f"{module.name}.jobs.{name}"
+        if job.where == "host" and job.spec.when:
+            use = f"the host job `{name}` sets `when`"
+            named = replace(gate, formats=gate.named or FIRST_RELEASE)  # only the controller reads the key
+            yield from named.check(KeyScope.JOB, "when", subject, use, job.at.child("when"))
         if job.schedule == RELEASE:
             use = f"the job `{name}` sets `at: release`"
             yield from gate.check(KeyScope.JOB, "at", subject, use, job.at.child("at"))

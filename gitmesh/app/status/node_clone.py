@@ -1,4 +1,4 @@
-"""Keep a clone of the mesh repository on a node, for building the overview without an operator's login."""
+"""Keep a clone of the mesh repository on a node, for jobs that read git without an operator's login."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from gitmesh.trust.verify import Bundle
 
 
 @contextmanager
-def node_clone(root: Path) -> Iterator[tuple[Path, Path | None]]:
+def node_clone(root: Path, folder: str) -> Iterator[tuple[Path, Path | None]]:
     """Yield the clone and the node's HTTPS credentials. In the block, git uses the node's SSH keys.
 
+    Each job has its own `folder`, so that one that hangs delays no other.
     The clone is at the commit that the node last accepted, so its trust root does not depend on the git host.
     """
     try:
@@ -37,7 +38,7 @@ def node_clone(root: Path) -> Iterator[tuple[Path, Path | None]]:
         trusted = trusted_root(opened)
     counters = Counters(root_version=trusted.root.version)
     head = last_valid_head(Bundle.from_files(accepted), trusted, counters, int(time.time()))
-    clone, access = OperatorClone(root.absolute() / HOME / "overview"), node.access()
+    clone, access = OperatorClone(root.absolute() / HOME / folder), node.access()
     git_dir, ssh = clone.folder / ".git", {url: access.ssh_for(url) for url in (node.origin, node.mailbox)}
     init_bare(git_dir)
     with fsops.exclusive_lock(clone.folder), using_ssh_options(ssh):

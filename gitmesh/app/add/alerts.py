@@ -1,0 +1,258 @@
+"""What `gitmesh add alerts` does besides adding a service: choose its settings and node, and test it."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import Protocol
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.app.edits.assign import AssignOptions
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.nodes.site import Site
+from gitmesh.app.remote.access import route_to
+from gitmesh.app.remote.ssh import NO_PROMPTS, SshError, run_as_root
+from gitmesh.app.status.alert_files import FOLDER, HISTORY, LAST_RUN, TESTED, RunOutcome
+from gitmesh.app.status.webhook import is_web_url
+from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
+from gitmesh.app.waiting.await_service import not_ready_error
+from gitmesh.app.waiting.sync_rounds import Goal, Round
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.catalogue.bundled import module_path, named_release, origin_of
+from gitmesh.core.model.behind_proxy import EDGE_SEAT
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.format_versions import V0_5, can_read, raise_release_fix
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Assignment, Mesh
+from gitmesh.host.runtimes.base import job_unit_name
+from gitmesh.host.runtimes.units import MeshOwner
+from gitmesh.report.causes import Cause
+from gitmesh.report.status import ALERTS
+from gitmesh.report.wording import join_with_and
+from gitmesh.trust.secret import Secret
+
+_URL_SECRETS = ("webhook", "heartbeat")
+_STOPS_NODE = (Reason.NODE_SILENT, Reason.NODE_PAUSED, Reason.NODE_LEFT, Reason.DEPLOY_REFUSED)
+_TEST_SECONDS = 400
+"""Two runs of the job, each within its own limit."""
+
+
+class AlertChoices(Struct, frozen=True):
+    """Settings for the alerts service: values, secrets by requirement, and requirements to disable."""
+
+    values: Mapping[str, str] = field(default_factory=dict)
+    secrets: Mapping[str, Secret] = field(default_factory=dict)
+    without: tuple[str, ...] = ()
+
+
+class AlertPrompter(Protocol):
+    def ask_alerts(self, *, is_set_up: bool, has_relay: bool) -> AlertChoices:
+        """Ask where alerts go. The result is empty if the operator keeps the current settings."""
+
+
+def is_bundled_alerts(checkout: Checkout, source: str) -> bool:
+    """Return whether `source` is gitmesh's module, as opposed to a mesh's own module of that name."""
+    is_copied = source not in checkout.mesh.modules or origin_of(checkout.files, module_path(ALERTS))
+    return source == ALERTS and bool(is_copied)
+
+
+class AlertSetup(Struct, frozen=True):
+    """The options and supplied secrets of the alerts service `name`. Its methods raise `CommandError`."""
+
+    name: str
+    wishes: AssignOptions
+    secrets: Mapping[str, Secret]
+
+    def complete(self, tree: Checkout, prompter: AlertPrompter | None) -> AlertSetup:
+        """Return the setup with the operator's answers, and with the requirements that its values imply."""
+        _check_format(tree)
+        current = next(iter(tree.assignments_of(self.name)), None)
+        setup = self
+        if prompter and self.wishes == AssignOptions() and not self.secrets:
+            setup = self._with(prompter.ask_alerts(is_set_up=bool(current), has_relay=_has_relay(tree.mesh)))
+        for name in _URL_SECRETS:
+            if name in setup.secrets and not is_web_url(
+                setup.secrets[name].reveal().decode(errors="replace")
+            ):
+                raise UsageError(f"the {name} must be one URL that starts with https:// or http://")
+        if current and setup.wishes == AssignOptions() and not setup.secrets:
+            return setup
+        return setup._with_implied_uses(tree.mesh, current)
+
+    def _with(self, choices: AlertChoices) -> AlertSetup:
+        values = tuple(f"{key}={value}" for key, value in choices.values.items())
+        return AlertSetup(self.name, AssignOptions(values=values, without=choices.without), choices.secrets)
+
+    def _with_implied_uses(self, mesh: Mesh, current: Assignment | None) -> AlertSetup:
+        wishes = self.wishes
+        values = dict(current.values if current else {}) | dict(
+            each.partition("=")[::2] for each in wishes.values
+        )
+        used = {*(current.uses if current else ()), *wishes.uses, *self.secrets} - {*wishes.without}
+        email, server = values.get("email"), values.get("server")
+        if not email and "webhook" not in used:
+            raise UsageError(
+                "alerts need a webhook or an email address; nothing was written\n"
+                "for email, pass --set email=ADDRESS; for a webhook, put its URL in a file and run:",
+                "gitmesh add alerts --secret webhook=FILE",
+            )
+        if email and not server and not _has_relay(mesh):
+            raise UsageError(
+                "the mesh has no mail relay; nothing was written\n"
+                "run `gitmesh add postfix`, or name your account:",
+                f"gitmesh add alerts --set email={shlex.quote(str(email))} --set server=HOST "
+                "--set user=LOGIN --secret password=FILE",
+            )
+        implied = {"smtp": email and not server, "password": email and server and values.get("user")}
+        uses = [name for name, is_needed in implied.items() if is_needed and name not in wishes.without]
+        unused = [
+            name for name, is_needed in implied.items() if not is_needed and name in used - {*wishes.uses}
+        ]
+        if "password" in unused and "password" in self.secrets:
+            raise UsageError("a password needs the values `email`, `server` and `user`; pass them with --set")
+        # Automatic wiring would give a relay login to a service that sends no mail.
+        auto_use = wishes.auto_use if current else bool(wishes.auto_use)
+        wishes = replace(
+            wishes, uses=(*wishes.uses, *uses), without=(*wishes.without, *unused), auto_use=auto_use
+        )
+        return replace(self, wishes=wishes)
+
+    def select_node(self, tree: Checkout, requested: str | None) -> str | None:
+        """Return a node, preferably without git and the edge, or None to let `add` decide."""
+        mesh = tree.mesh
+        taken = {each.node: each.id for each in tree.services_running(ALERTS) if each.module != self.name}
+        if requested in taken:
+            raise RefusedError(
+                f"{taken[requested]} already sends alerts from that node; select another with --node"
+            )
+        if requested or tree.assignments_of(self.name):
+            return requested
+        free = [name for name, node in mesh.nodes.items() if node.is_member and node.state == "active"]
+        free = [name for name in free if name not in taken and not mesh.nodes[name].successor]
+        if taken and not free:
+            raise RefusedError("every active node already sends alerts", "gitmesh add alerts")
+        edges = {each.node for each in mesh.assignments.values() if EDGE_SEAT in each.holds}
+        return min(free, key=lambda name: (name == _git_node(mesh), name in edges, name), default=None)
+
+    def risk_notes(self, after: Checkout, id_: str) -> Iterator[str]:
+        """Yield a note for each node whose loss no alert can report."""
+        resolution, node = after.resolve()[0], node_of(id_)
+        uses = resolution.mesh.assignments[id_].uses
+        path = {node}
+        if relay := resolution.bindings.get((id_, "smtp")):
+            path.add(node_of(relay.by))
+            yield f"mail goes through {relay.by}, so none arrives while that service or its node is down"
+        host = (
+            urlsplit(self.secrets["webhook"].reveal().decode()).hostname
+            if "webhook" in self.secrets
+            else None
+        )
+        for service in resolution.mesh.assignments if host else ():
+            if (site := Site.of(resolution, service)) and site.name == host:
+                path |= {node_of(service), node_of(site.edge)}
+                yield f"{service} serves the webhook, so no alert arrives while it or {site.edge} is down"
+        if "heartbeat" not in uses:
+            yield (
+                f"nothing reports the loss of {join_with_and(sorted(path))} until you add the heartbeat "
+                f"URL of an outside monitor: gitmesh add {self.name} --secret heartbeat=FILE"
+            )
+
+
+def _check_format(tree: Checkout) -> None:
+    if not can_read(named_release(tree.files), V0_5):
+        fix = raise_release_fix(tree.mesh.gitmesh, "run this command again", V0_5)
+        raise RefusedError(
+            f"the alerts service needs a newer gitmesh on the nodes\nfirst {fix.text}", fix.command
+        )
+
+
+def _has_relay(mesh: Mesh) -> bool:
+    modules = (mesh.modules.get(each.module) for each in mesh.assignments.values() if not each.stopped)
+    return any(each and "smtp" in each.provides for each in modules)
+
+
+def _git_node(mesh: Mesh) -> str | None:
+    holders = (each.node for each in mesh.assignments.values() if "mesh-git" in each.holds)
+    return None if mesh.forge else next(holders, None)
+
+
+def await_test_message(
+    after: Checkout, id_: str, minutes: int, on_waiting: Callable[[str], None]
+) -> list[str] | None:
+    """Wait for the service, run its job, and return notes on the test, or None if it awaits approval.
+
+    Raises `CommandError`.
+    """
+    began = time.monotonic()
+    node, again = node_of(id_), f"gitmesh add {module_of(id_)}"
+    result = await_deployment(after, _delivery_goal(id_), minutes, on_waiting)
+    if result.outcome is Outcome.AWAITS_APPROVAL:
+        return None
+    if result.outcome is not Outcome.HEALTHY:
+        raise not_ready_error(id_, f"{id_} is not ready\n\n{result.describe(after.folder)}")
+    after.fetched()  # later edits are checked against the record in the clone
+    # Without a pull on the vault's node, the job could still test the previous secret.
+    unreachable = [
+        each for each in (node, node_of(result.last.status.vault)) if each in result.last.unreachable
+    ]
+    outcome = None if unreachable else _run_job(after, id_, int(time.monotonic() - began))
+    if outcome is None:
+        return [
+            f"warning: the test message is unconfirmed, which needs root's SSH login on "
+            f"{join_with_and(unreachable or [node])}\n"
+            f"{node} sends one to each new destination within minutes; if none arrives, run: gitmesh status"
+        ]
+    if outcome.errors:
+        problems = "\n".join(outcome.errors)
+        raise CommandError(
+            f"{id_} is deployed, but its test failed:\n{problems}\nto correct it or retry:", again
+        )
+    return [
+        f"{node} has sent a test message; check that it arrived",
+        *(f"warning: {e}" for e in outcome.unwatched),
+    ]
+
+
+def _delivery_goal(id_: str) -> Goal:
+    """Return the goal that the node has the job and its secrets, even if earlier ones made it fail."""
+
+    def is_unrelated(cause: Cause) -> bool:
+        condition = cause.condition
+        is_own = any(each.partition(".")[0] == id_ for each in cause.concerns)
+        is_pending = condition.reason in (Reason.AWAITS_PULL, Reason.AWAITS_ROLLOUT, Reason.EXPIRED)
+        is_on_node = condition.subject == node_of(id_) and condition.reason in _STOPS_NODE
+        return condition.reason is Reason.JOB_FAILED or not (is_own or is_pending or is_on_node)
+
+    def remaining(round_: Round) -> list[str]:
+        status = round_.status
+        is_assigned = any(id_ in each.assignments and each.has_accepted(status.seq) for each in status.nodes)
+        return [] if is_assigned and not (round_.causes or round_.awaited) else [f"{id_} is not running yet"]
+
+    return Goal([id_], remaining, is_unrelated)
+
+
+def _run_job(after: Checkout, id_: str, waited: int) -> RunOutcome | None:
+    """Run the job through systemd, as its timer does, and return its outcome, or None without SSH.
+
+    The job tests each destination that its history lacks. The history is deleted unless the timer has already
+    sent the test, in the `waited` seconds since the push.
+    """
+    unit = MeshOwner(after.mesh.id, after.mesh.name).service(id_, job_unit_name("watch"))
+    start, last_run = shlex.join(["systemctl", "start", unit]), f"{FOLDER}/{LAST_RUN}"
+    is_tested = f"find {FOLDER}/{TESTED} -newermt '{waited} seconds ago' | grep -q ."
+    # The first start may only join a run that began with the previous settings.
+    script = f"{is_tested} || rm -f {FOLDER}/{HISTORY}; {start}; rm -f {last_run}; {start}; cat {last_run}"
+    try:
+        route = route_to(node_of(id_), after.folder)
+        done = run_as_root(route, ["sh", "-c", script], options=NO_PROMPTS, timeout=_TEST_SECONDS)
+        return msgspec.json.decode(done.stdout, type=RunOutcome)
+    except (SshError, subprocess.TimeoutExpired):
+        return None
+    except msgspec.DecodeError:
+        raise CommandError(f"{id_} is deployed, but its job did not finish", f"gitmesh logs {id_}") from None

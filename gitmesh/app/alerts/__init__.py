@@ -1,0 +1,1 @@
+"""The alerts job, which `gitmesh status --as-node` runs on a node every minute."""

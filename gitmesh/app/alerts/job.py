@@ -1,0 +1,174 @@
+"""One run of the alerts job: read the status, probe nodes and sites, and send what is new."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.app.alerts.background import in_background
+from gitmesh.app.alerts.probes import NODE_PORTS, Baseline, ProbeResults, probe
+from gitmesh.app.alerts.settings import JobSettings, read_settings
+from gitmesh.app.errors import CommandError
+from gitmesh.app.remote.access import node_errors, this_node
+from gitmesh.app.status.alert_files import LAST_RUN, MEMORY, TESTED, RunOutcome
+from gitmesh.app.status.node_clone import node_clone
+from gitmesh.app.status.notify import notified_of, notify
+from gitmesh.app.status.query import read_status, status_errors
+from gitmesh.app.status.webhook import request_url
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.report import findings
+from gitmesh.report.incidents import SETTLING_SECONDS, Finding, Sighting, open_incidents, track
+from gitmesh.report.notices import TEST_KEY, OpenProblems, problems_in
+from gitmesh.report.overview import Overview
+from gitmesh.report.watchlist import Watchlist, build_watchlist
+from gitmesh.report.wording import join_with_and
+
+GIT_SECONDS = 35.0
+"""How long a run waits for git. The probes run meanwhile, which leaves time to send within the minute."""
+
+
+class _Memory(Struct, frozen=True):
+    """What the run at the Unix time `ran` knew. `warnings` are the problems that are no incidents."""
+
+    ran: int = 0
+    watched: Watchlist = field(default_factory=Watchlist)
+    baseline: Baseline = field(default_factory=Baseline)
+    sightings: Mapping[str, Sighting] = field(default_factory=dict)
+    warnings: OpenProblems = field(default_factory=lambda: OpenProblems({}))
+
+
+class _Reading(Struct, frozen=True):
+    """The status in git, or the `error` that prevented reading it and the last known watchlist."""
+
+    watched: Watchlist
+    overview: Overview | None = None
+    error: str = ""
+
+
+def run_alerts(root: Path, history: Path, environment: Mapping[str, str]) -> RunOutcome:
+    """Run the job on the node at `root`. Its other files are beside `history`. Raises `CommandError`.
+
+    Without a `history`, it sends a test message and learns again how each site can be reached.
+    """
+    with node_errors("status --as-node"):
+        if not (node := this_node(root)):
+            raise CommandError("--as-node was given, but this machine is no node", "gitmesh add alerts")
+        settings, folder = read_settings(environment, root), history.parent
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with fsops.exclusive_lock(folder):
+            memory = _observe(root, node, _load(folder / MEMORY), relearn=not history.exists())
+            fsops.write(folder / MEMORY, msgspec.json.encode(memory), 0o600)
+            errors = _send(settings, _problems(memory, node), history, memory.ran)
+            outcome = RunOutcome(errors, list(_unwatched(memory, node)))
+            fsops.write(folder / LAST_RUN, msgspec.json.encode(outcome), 0o600)
+    return outcome
+
+
+def _load(file: Path) -> _Memory:
+    """Return the memory. It can be learned again, so a damaged file must not stop the alerts."""
+    with suppress(FileNotFoundError, msgspec.DecodeError):
+        return msgspec.json.decode(file.read_bytes(), type=_Memory)
+    return _Memory()
+
+
+def _observe(root: Path, node: str, before: _Memory, *, relearn: bool) -> _Memory:
+    """Read git while probing the last known targets, and return the updated memory."""
+    now, deadline = int(time.time()), time.monotonic() + GIT_SECONDS
+    pending = in_background(partial(_read_git, root, node))
+    known = {} if relearn else before.baseline.sites
+    results = probe(before.watched, known)
+    reading = _await_reading(pending, deadline, before.watched)
+    results = _with_new_targets(results, before.watched, reading.watched)
+    baseline = results.learn(before.baseline, reading.watched)
+    found = list(_findings(node, reading, results, baseline, before))
+    # The causes become incidents, which leaves the expiries and warnings.
+    warnings = problems_in(replace(reading.overview, causes=())) if reading.overview else before.warnings
+    return _Memory(now, reading.watched, baseline, track(before.sightings, found, before.ran, now), warnings)
+
+
+def _read_git(root: Path, node: str) -> _Reading:
+    with status_errors(None, advise=False), node_clone(root, "alerts/clone") as (clone, credentials):
+        overview = read_status(clone, credentials)
+        return _Reading(build_watchlist(overview.status, open_mesh(clone, quiet=True).mesh, node), overview)
+
+
+def _await_reading(pending: Future[_Reading], deadline: float, last_known: Watchlist) -> _Reading:
+    try:
+        return pending.result(max(0, deadline - time.monotonic()))
+    except TimeoutError:
+        return _Reading(last_known, error=f"no response within {GIT_SECONDS:g} seconds")
+    except CommandError as error:
+        return _Reading(last_known, error=error.message)
+    except OSError as error:
+        return _Reading(last_known, error=str(error))
+
+
+def _with_new_targets(results: ProbeResults, old: Watchlist, new: Watchlist) -> ProbeResults:
+    """Add the results for the targets that git has just revealed."""
+    nodes = {name: address for name, address in new.nodes.items() if old.nodes.get(name) != address}
+    added = probe(Watchlist(nodes, tuple(each for each in new.sites if each not in results.sites)), {})
+    return ProbeResults({**results.nodes, **added.nodes}, {**results.sites, **added.sites})
+
+
+def _findings(
+    node: str, reading: _Reading, results: ProbeResults, baseline: Baseline, before: _Memory
+) -> Iterator[Finding]:
+    """Yield this run's findings, causes before symptoms."""
+    watched, overview = reading.watched, reading.overview
+    status = overview.status if overview else None
+    yield from findings.dead_node_findings(watched, results.dead_nodes(baseline), node)
+    if overview:
+        yield from findings.reported_findings(overview, watched, node)
+    else:
+        yield findings.git_finding(watched, reading.error, node)
+    earlier = (each.finding for each in before.sightings.values() if each.last == before.ran)
+    yield from findings.unassessed(earlier, status)
+    busy = findings.deploying(status) if status else set()
+    if _uptime() < SETTLING_SECONDS:
+        busy.add(node)
+    failed = results.failed_sites(baseline, watched)
+    yield from findings.site_findings(watched, failed, watched.failing_with(busy))
+
+
+def _uptime() -> float:
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def _problems(memory: _Memory, node: str) -> OpenProblems:
+    """Return the open problems. The test message is one that never ends, so each destination gets it once."""
+    incidents, warnings = open_incidents(memory.sightings, memory.ran), memory.warnings
+    test = {TEST_KEY: f"this is a test message from {node}, which will send the mesh's alerts here"}
+    return OpenProblems({**test, **incidents.causes, **warnings.causes}, incidents.unknown + warnings.unknown)
+
+
+def _send(settings: JobSettings, problems: OpenProblems, history: Path, now: int) -> list[str]:
+    """Deliver the notices and return the errors. The heartbeat stops while an alert cannot be delivered."""
+    tested = notified_of(TEST_KEY, history)
+    errors = list(notify(settings.mesh, settings.destinations, problems, history, now))
+    if notified_of(TEST_KEY, history) - tested:
+        fsops.write(history.with_name(TESTED), b"", 0o600)
+    if settings.heartbeat is None or errors:
+        return errors
+    failure = request_url(settings.heartbeat.reveal().decode(), None, now, settings.authority)
+    return [f"could not request the heartbeat URL: {failure.cause}"] if failure else []
+
+
+def _unwatched(memory: _Memory, node: str) -> Iterator[str]:
+    """Yield a note for the targets that have never responded, whose failure only the reports can show."""
+    if nodes := [each for each in memory.watched.nodes if each not in memory.baseline.nodes]:
+        ports = ", ".join(map(str, NODE_PORTS))
+        yield (
+            f"{node} has never had a response from {join_with_and(nodes)}, so an outage there may go "
+            f"unnoticed for 80 minutes; let {node} connect to one of the TCP ports {ports}"
+        )
+    if urls := [each.url for each in memory.watched.sites if each.url not in memory.baseline.sites]:
+        yield f"{node} cannot watch {join_with_and(urls)} until it gets a first response from there"

@@ -1,0 +1,198 @@
+"""Turns the results of the alerts job's probes, and the causes in the nodes' reports, into findings. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
+from gitmesh.core.model.ids import node_of
+from gitmesh.report.causes import Cause, subject_node
+from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, Finding
+from gitmesh.report.notices import is_expected
+from gitmesh.report.overview import Overview, describe_cause, suggested_commands
+from gitmesh.report.status import MeshStatus
+from gitmesh.report.watchlist import GIT, WatchedSite, Watchlist, sites_of
+from gitmesh.report.wording import join_with_and
+
+_DEPLOYING = (
+    *(Reason.STARTING, Reason.UPDATING, Reason.TRANSFERRING, Reason.AWAITS_PULL, Reason.AWAITS_RELEASE),
+    *(Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT, Reason.AWAITS_BACKEND, Reason.AWAITS_CERTIFICATE),
+    *IN_PROGRESS_REASONS,
+)
+"""The waits during which a site may be down. The reports tell if one takes too long."""
+_SILENCE = (Reason.NODE_SILENT, Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT, Reason.AWAITS_PULL)
+_UPDATE_FAILED = (
+    *(Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE, Reason.APPLY_FAILED),
+    *(Reason.VALUE_WITHHELD, Reason.PROVIDER_REFUSED),
+)
+"""Failures during which the previous version may serve for days, so they explain no later outage."""
+_HARMLESS_TO_SITES = (*BACKUP_REASONS, Reason.JOB_FAILED, Reason.AWAITS_ROLLOUT, Reason.AWAITS_CERTIFICATE)
+_SEEN_FROM_OUTSIDE = (Reason.BACKEND_DOWN, Reason.PORT_UNREACHABLE, Reason.AWAITS_CERTIFICATE)
+_JOB_PATIENCE_SECONDS = 400
+"""A job that failed during a reboot stays failed until its next run. Bundled jobs run every five minutes."""
+_SILENT, _OUTAGE, _UPDATE = "silent", "outage", "update"
+
+
+class SiteFailure(Struct, frozen=True):
+    """Why a site failed its probe. `has_response` is whether the edge sent an HTTP response."""
+
+    why: str
+    has_response: bool = False
+
+
+def dead_node_findings(watched: Watchlist, dead: Collection[str], own_node: str) -> Iterator[Finding]:
+    """Yield a finding for each `dead` node, after one for all of them if `own_node` reaches no other."""
+    if len(dead) > 1 and len(dead) == len(watched.nodes):
+        everything = watched.failing_with([*dead, own_node, GIT]) | {*map(sites_of, _services(watched))}
+        yield Finding(
+            subject=own_node,
+            kind=DOWN,
+            text=f"{own_node} cannot reach {join_with_and(dead)}, so its own network may be down",
+            commands=(f"gitmesh doctor  # as root on {own_node}",),
+            explains=everything - watched.failing_with([own_node]) | {own_node},
+            may_explain=everything,
+        )
+    for node in dead:
+        affected = watched.failing_with([node])
+        git = "; it hosts git, so nothing can be deployed" if GIT in affected else ""
+        yield Finding(
+            subject=node,
+            kind=DOWN,
+            text=f"{node} is down: it does not respond to {own_node} at {watched.nodes[node]}{git}",
+            commands=(f"gitmesh what-if {node}",),
+            explains=affected,
+            may_explain=affected,
+        )
+
+
+def _services(watched: Watchlist) -> set[str]:
+    return {each.service for each in watched.sites}
+
+
+def git_finding(watched: Watchlist, why: str, own_node: str) -> Finding:
+    affected = watched.failing_with([GIT])
+    text = f"{own_node} cannot read the mesh's status from git: {why}"
+    return Finding(subject=GIT, kind=_OUTAGE, text=text, commands=("gitmesh status",), explains=affected)
+
+
+def site_findings(
+    watched: Watchlist, failures: Mapping[WatchedSite, SiteFailure], busy: Collection[str]
+) -> Iterator[Finding]:
+    """Yield a finding for each edge that serves none of its sites, then for each service with a failed site.
+
+    The `busy` subjects are starting or being deployed, so their findings need no alert yet.
+    """
+    for edge in sorted({each.edge for each in failures}):
+        sites = [each for each in watched.sites if each.edge == edge]
+        if len(sites) > 1 and all(each in failures and not failures[each].has_response for each in sites):
+            affected = frozenset(sites_of(each.service) for each in sites)
+            yield Finding(
+                subject=edge,
+                kind="sites",
+                text=f"no site of {edge} responds: {failures[sites[0]].why}",
+                commands=(f"gitmesh logs {edge}", f"gitmesh doctor  # as root on {node_of(edge)}"),
+                patience=None if edge in busy else THREE_RUNS_SECONDS,
+                explains=affected,
+                may_explain=affected,
+            )
+    for service in sorted({each.service for each in failures}):
+        failed = {site: failure for site, failure in failures.items() if site.service == service}
+        site, failure = next(iter(failed.items()))
+        yield Finding(
+            subject=sites_of(service),
+            kind=_OUTAGE,
+            text="; ".join(f"{each.url} of {service} fails: {why.why}" for each, why in failed.items()),
+            commands=(f"gitmesh logs {service if failure.has_response else site.edge}",),
+            patience=None if sites_of(service) in busy else THREE_RUNS_SECONDS,
+            sites=tuple(each.url for each in failed),
+        )
+
+
+def deploying(status: MeshStatus) -> set[str]:
+    """Return the nodes and services that are in an ordinary step of a deployment or start."""
+    return {each.subject for node in status.nodes for each in node.conditions if _is_deploying(each)}
+
+
+def _is_deploying(condition: Condition) -> bool:
+    return condition.reason in _DEPLOYING and condition.severity is Severity.WAITING
+
+
+def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> Iterator[Finding]:
+    """Yield a finding for each cause. Only `status` shows the alerts job's own failure to deliver."""
+    status = overview.status
+    own_jobs = {(id_, Reason.JOB_FAILED) for id_ in status.alerters if node_of(id_) == own_node}
+    for cause in overview.causes:
+        condition = cause.condition
+        is_own = (condition.subject, condition.reason) in own_jobs
+        if not (is_own or is_expected(cause, status) or condition.severity is Severity.PAUSED):
+            yield _reported_finding(cause, status, watched)
+
+
+def unassessed(earlier: Iterable[Finding], status: MeshStatus | None) -> Iterator[Finding]:
+    """Yield the `earlier` findings that no current report confirms or refutes, so that they stay open."""
+    silent = {id_ for node in (status.nodes if status else ()) if node.silent for id_ in node.assignments}
+    for each in earlier:
+        if each.is_reported and (status is None or each.subject in silent):
+            yield replace(each, patience=None)
+
+
+def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> Finding:
+    condition = cause.condition
+    subject = condition.on if condition.reason is Reason.TUNNEL_SILENT else condition.subject
+    kind = _kind_of(condition)
+    observed = cause.concerns - {condition.subject}
+    explains = {*observed, *map(sites_of, observed)}
+    if kind == _SILENT:
+        explains.add(subject)
+    elif kind == _OUTAGE:
+        explains.add(sites_of(subject))
+    may_explain = watched.failing_with([subject])
+    if condition.reason is Reason.AWAITS_CERTIFICATE:
+        may_explain = frozenset(sites_of(e.service) for e in watched.sites if _names(condition, e))
+    elif kind not in (_OUTAGE, _UPDATE, _SILENT):
+        may_explain = may_explain - {subject} if condition.reason is Reason.DISK_FULL else frozenset()
+    if _is_deploying(condition):
+        explains, may_explain = set(), frozenset()
+    # A wait has no commands, but it may lead the alert about a site that fails because of it.
+    hints = suggested_commands(replace(condition, severity=Severity.FAILED), status)
+    return Finding(
+        subject=subject,
+        kind=kind,
+        text=describe_cause(cause),
+        commands=tuple(map(str, suggested_commands(condition, status) or hints)) or ("gitmesh status",),
+        patience=_patience(condition),
+        explains=frozenset(explains),
+        may_explain=may_explain,
+        is_reported=True,
+    )
+
+
+def _names(condition: Condition, site: WatchedSite) -> bool:
+    """Return whether the edge's condition about a certificate names the site's host."""
+    return site.url.split("/")[2] in re.findall(r"[\w.-]+", condition.message)
+
+
+def _kind_of(condition: Condition) -> str:
+    """Return a word that stays the same while one problem passes through several reasons."""
+    if condition.reason in _SILENCE:
+        return _SILENT
+    if condition.reason in _UPDATE_FAILED:
+        return _UPDATE
+    if condition.reason in BACKUP_REASONS:
+        return "backup"
+    is_service = "@" in condition.subject and condition.reason is not Reason.ROTATING
+    return _OUTAGE if is_service and condition.reason not in _HARMLESS_TO_SITES else str(condition.reason)
+
+
+def _patience(condition: Condition) -> int | None:
+    """Return how long a condition must last. A reboot can cause those that a service does not own."""
+    if not condition.severity.needs_attention:
+        return None
+    if condition.reason is Reason.JOB_FAILED:
+        return _JOB_PATIENCE_SECONDS
+    is_of_node = subject_node(condition.subject) == condition.subject
+    return THREE_RUNS_SECONDS if is_of_node or condition.reason in _SEEN_FROM_OUTSIDE else 0

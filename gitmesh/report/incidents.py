@@ -1,0 +1,153 @@
+"""Groups what the alerts job finds in successive runs into incidents, each of which is one alert. Pure.
+
+Probes and reports describe one failure under different keys, and minutes apart. A finding therefore joins
+the incident of another finding that explains it. Only a finding that nothing explains opens an incident.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.report.notices import NOTICE_TIMING, OpenProblems
+from gitmesh.report.wording import join_with_and
+
+THREE_RUNS_SECONDS = 100
+"""The time from a run to the next but one, less the timer's jitter."""
+SETTLING_SECONDS = 200
+"""How long after a node returns its services may still be starting."""
+_SAME_ONSET_SECONDS = 300
+"""The longest time between the symptoms of one failure."""
+DOWN = "down"
+"""The kind of finding for a node that does not respond to probes."""
+_KEY_PREFIX = "incident: "
+
+
+class Finding(Struct, frozen=True, kw_only=True):
+    """A problem of `subject` that one run has seen.
+
+    It needs an alert once it has lasted `patience` seconds, or not yet if that is None. It is the cause of
+    any problem of the subjects in `explains`, and of those in `may_explain` if they began at the same time.
+    """
+
+    subject: str
+    kind: str
+    text: str
+    commands: tuple[str, ...] = ()
+    patience: int | None = THREE_RUNS_SECONDS
+    explains: frozenset[str] = frozenset()
+    may_explain: frozenset[str] = frozenset()
+    sites: tuple[str, ...] = ()
+    """The URLs that failed their probe."""
+    is_reported: bool = False
+    """Whether the finding comes from git instead of a probe."""
+
+    @property
+    def key(self) -> str:
+        return f"{_KEY_PREFIX}{self.subject} ({self.kind})"
+
+
+class Sighting(Struct, frozen=True):
+    """A finding that every run saw from `first` to `last`, and the key of its incident's leader."""
+
+    finding: Finding
+    first: int
+    last: int
+    incident: str = ""
+
+
+Sightings = Mapping[str, Sighting]
+
+
+def track(before: Sightings, found: Sequence[Finding], previous_run: int, now: int) -> Sightings:
+    """Return the sightings after a run at `now`. `found` must list causes before their symptoms."""
+    sightings: dict[str, Sighting] = {}
+    for each in found:
+        sightings.setdefault(each.key, _continued(before.get(each.key), each, previous_run, now))
+    for key, old in before.items():
+        if 0 < now - old.last <= NOTICE_TIMING.over:
+            sightings.setdefault(key, old)
+    for key, sighting in sightings.items():
+        if sighting.incident not in sightings:  # a problem that outlasts its cause needs its own alert
+            sightings[key] = replace(sighting, incident="")
+    for key in list(sightings):
+        sighting = sightings[key]
+        if not sighting.incident and _is_due(sighting, now) and not _may_be_reboot(sighting, sightings, now):
+            leader = _find_leader(sighting, sightings, now)
+            for member in (leader, key):
+                sightings[member] = replace(sightings[member], incident=sightings[leader].incident or leader)
+    return sightings
+
+
+def open_incidents(sightings: Sightings, now: int) -> OpenProblems:
+    """Return the incidents that need an alert. One whose findings are all too young keeps its state."""
+    members = [each for each in sightings.values() if each.incident and each.last == now]
+    due = dict.fromkeys(each.incident for each in members if _is_due(each, now))
+    causes = {key: _describe(sightings[key].finding, sightings, now) for key in due}
+    return OpenProblems(causes, tuple(each.incident for each in members))
+
+
+def _continued(old: Sighting | None, finding: Finding, previous_run: int, now: int) -> Sighting:
+    if old is None:
+        return Sighting(finding, now, now)
+    if old.last == previous_run and 0 <= now - previous_run <= _SAME_ONSET_SECONDS:
+        return replace(old, finding=finding, last=now)
+    return Sighting(finding, now, now, old.incident if old.incident == finding.key else "")
+
+
+def _is_due(sighting: Sighting, now: int) -> bool:
+    patience = sighting.finding.patience
+    return sighting.last == now and patience is not None and now - sighting.first >= patience
+
+
+def _may_be_reboot(sighting: Sighting, sightings: Sightings, now: int) -> bool:
+    """Return whether the problem depends on a node that has only just stopped responding, or is just back."""
+    return sighting.finding.kind != DOWN and any(
+        sighting.finding.subject in each.finding.explains
+        for each in sightings.values()
+        if each.finding.kind == DOWN and not each.incident and now - each.last <= SETTLING_SECONDS
+    )
+
+
+def _find_leader(sighting: Sighting, sightings: Sightings, now: int) -> str:
+    """Return the key of the finding whose incident `sighting` belongs to, which may be its own."""
+    own = sighting.finding
+    for key, other in sightings.items():
+        if key != own.key and other.incident and _is_related(sighting, other):
+            return key
+    for key, other in sightings.items():
+        if key == own.key or (other.last == now and _is_explained(sighting, other)):
+            return key
+    return own.key
+
+
+def _is_related(sighting: Sighting, alerted: Sighting) -> bool:
+    """Return whether an earlier alert covers `sighting`. A dead node is news after any other alert."""
+    is_cause = _began_together(sighting, alerted) and alerted.finding.subject in sighting.finding.may_explain
+    return _is_explained(sighting, alerted) or (is_cause and sighting.finding.kind != DOWN)
+
+
+def _is_explained(symptom: Sighting, cause: Sighting) -> bool:
+    subject = symptom.finding.subject
+    if subject in cause.finding.explains:
+        return symptom.first <= cause.last + SETTLING_SECONDS
+    return subject in cause.finding.may_explain and _began_together(symptom, cause)
+
+
+def _began_together(one: Sighting, other: Sighting) -> bool:
+    return abs(one.first - other.first) <= _SAME_ONSET_SECONDS
+
+
+def _describe(leader: Finding, sightings: Sightings, now: int) -> str:
+    """Return an incident's text: the cause, the sites that fail with it, and the commands to run."""
+    sites = [
+        url
+        for each in sightings.values()
+        if each.last == now and each.finding.key != leader.key
+        if each.incident == leader.key or (not each.incident and each.finding.subject in leader.may_explain)
+        for url in each.finding.sites
+    ]
+    affected = [f"affected sites: {join_with_and(sites)}"] if sites else []
+    return "\n".join([leader.text, *affected, *(f"try: {each}" for each in leader.commands)])

@@ -1,0 +1,237 @@
+"""The alerts job sends one alert and one resolution for each cause, and none for planned interruptions."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.app.alerts import job
+from gitmesh.app.errors import CommandError
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.report.notices import NOTICE_TIMING
+from tests.cli.commands.alert_setup import Network, job_environment, simulated_network
+from tests.cli.commands.test_status import ReportMailbox
+from tests.cli.mesh_setup import gitmesh
+from tests.host.settled_mesh import origin_offline
+from tests.template import TEMPLATE, bundled_module
+from tests.webhook import Webhook, serving_webhook
+from tests.world import NODES, World
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+SPARTA, DELPHI, SITE = "127.0.0.12", "127.0.0.13", "https://git.example.org"
+SITE_FAILS, SPARTA_DOWN = "incident: sites:gitea@athens (outage)", "incident: sparta (down)"
+GIT_HOST = next(TEMPLATE.glob("assignments/*/gitmesh-git.yaml")).read_text()
+
+
+@dataclass
+class Watch:
+    """The job on athens, which runs gitea. sparta has its database, and delphi its edge."""
+
+    world: World
+    network: Network
+    hook: Webhook
+    heartbeat: Webhook
+    environment: dict[str, str]
+
+    def run(self, later=60):
+        self.world.now += later
+        return job.run_alerts(
+            self.world.root("athens"), self.world.folder / "alerts/sent.json", self.environment
+        )
+
+    def minutes(self, count):
+        """Run the job each minute, and return the keys of each message's new and resolved notices."""
+        for _ in range(count):
+            self.run()
+        return self.messages()
+
+    def messages(self):
+        heard, self.hook.heard = self.hook.heard, []
+        self.texts = [each["message"] for each in heard]
+        return [([e["cause"] for e in each["new"]], [e["cause"] for e in each["over"]]) for each in heard]
+
+    def resolution(self):
+        self.run()
+        self.run(NOTICE_TIMING.over)
+        return self.messages()
+
+    def report(self, node, *conditions):
+        mail = ReportMailbox(self.world)
+        mail.send(node, replace(mail.report(node), conditions=conditions, waiting=(), issued=self.world.now))
+
+    def deploy(self):
+        self.world.commit_push()
+        self.world.deploy()
+        self.world.round()
+        for node in NODES:  # no container runs here
+            self.report(node)
+
+
+@pytest.fixture
+def watch(world, tmp_path, monkeypatch):
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    for path, blob in bundled_module("alerts").items():
+        world.write(path, blob.decode())
+    world.write("assignments/athens/alerts.yaml", "grants: [host-job]\n")
+    for key in ("origin", "mailbox"):
+        world.edit("mesh.yaml", [key], world.origin)
+    with (
+        simulated_network(tmp_path, monkeypatch) as network,
+        serving_webhook() as hook,
+        serving_webhook() as beat,
+    ):
+        made = Watch(world, network, hook, beat, {})
+        made.deploy()
+        made.environment = job_environment(world)
+        for name, server in (("WEBHOOK", hook), ("HEARTBEAT", beat)):
+            (tmp_path / name).write_text(server.url)
+            made.environment[f"ALERTS_{name}_FILE"] = str(tmp_path / name)
+        yield made
+
+
+@pytest.fixture
+def started(watch):
+    assert watch.run(0).unwatched == [] and watch.messages() == [(["test: "], [])]
+    return watch
+
+
+def test_failing_site_is_one_alert_at_the_third_run(started):
+    refs = started.world.refs()
+    started.network.site_code = 401
+    assert started.minutes(3) == []
+    started.network.site_code = 502
+    assert started.minutes(2) == []
+    assert started.minutes(1) == [([SITE_FAILS], [])]
+    assert SITE in started.texts[0] and "gitmesh logs gitea@athens" in started.texts[0]
+    assert started.network.agents == {"gitmesh-alerts"} and started.world.refs() == refs
+
+    started.report(
+        "sparta", Condition("postgres@sparta", Reason.CONTAINER_ENDED, "has exited", Severity.FAILED)
+    )
+    assert started.minutes(2) == [], "the cause is reported later"
+    started.network.site_code = 200
+    started.report("sparta")
+    assert started.resolution() == [([], [SITE_FAILS])]
+
+
+def test_dead_node_is_one_alert_with_its_sites(started):
+    started.network.site_code = 500
+    started.minutes(1)
+    started.network.dead.add(SPARTA)
+    assert started.minutes(2) == []
+    assert started.minutes(1) == [([SPARTA_DOWN], [])] and SITE in started.texts[0]
+    cut_off = Condition(
+        "gitea@athens", Reason.NODE_UNREACHABLE, "x", Severity.FAILED, started.world.now, "postgres@sparta"
+    )
+    started.report("athens", cut_off)
+    assert started.minutes(3) == []
+    started.network.dead.clear()
+    started.network.site_code = 200
+    started.report("athens")
+    assert started.resolution() == [([], [SPARTA_DOWN])]
+
+
+def test_symptoms_a_minute_apart_join_their_cause(started):
+    started.network.site_code = 502
+    started.minutes(1)
+    started.network.other_code = 502
+    started.report("sparta", Condition("postgres@sparta", Reason.UNHEALTHY, "is unhealthy"))
+    assert started.minutes(3) == [(["incident: postgres@sparta (outage)"], [])]
+    print(started.texts)
+
+
+def test_dead_git_host_is_one_alert(watch):
+    watch.world.write("assignments/delphi/gitmesh-git.yaml", GIT_HOST)
+    watch.deploy()
+    watch.minutes(1)
+    watch.network.dead.add(DELPHI)
+    with origin_offline(watch.world):
+        assert watch.minutes(5) == [(["incident: delphi (down)"], [])]
+    print(watch.texts)
+    watch.network.dead.clear()
+    assert watch.resolution() == [([], ["incident: delphi (down)"])]
+
+
+def test_reboot_and_slow_start_send_nothing(started):
+    started.network.site_code = 502
+    started.network.dead.add(SPARTA)
+    started.minutes(1)
+    started.network.dead.clear()
+    assert started.minutes(3) == []
+    started.report("athens", Condition("gitea@athens", Reason.STARTING, "is starting"))
+    assert started.minutes(2) == []
+    started.report("athens")
+    assert started.minutes(1) == [([SITE_FAILS], [])], "the site still fails after its start"
+
+
+def test_stopped_service_sends_nothing(started):
+    started.world.edit("assignments/athens/gitea.yaml", ["stopped"], True)
+    started.deploy()
+    started.network.site_code = 503
+    assert started.minutes(3) == []
+
+
+def test_probes_continue_without_git(started, monkeypatch):
+    with origin_offline(started.world):
+        assert started.minutes(3) == [(["incident: git: (outage)"], [])]
+    released = threading.Event()
+    monkeypatch.setattr(job, "GIT_SECONDS", 0.05)
+    monkeypatch.setattr(job, "_read_git", lambda *_: released.wait())
+    started.network.dead.add(SPARTA)
+    assert started.minutes(3) == [([SPARTA_DOWN], [])]
+    released.set()
+
+
+def test_lost_network_stops_the_heartbeat_and_sends_no_storm(started):
+    started.network.dead |= {SPARTA, DELPHI}
+    started.hook.code = 503
+    with origin_offline(started.world):
+        started.minutes(2)
+        beats = started.heartbeat.requests
+        assert started.run().errors and started.run().errors
+    assert started.heartbeat.requests == beats == 3
+    started.network.dead.clear()
+    started.hook.code = 200
+    started.report(
+        "delphi",
+        Condition(
+            "caddy@delphi", Reason.NODE_UNREACHABLE, "x", Severity.FAILED, started.world.now, "gitea@athens"
+        ),
+    )
+    assert started.minutes(1) == []
+    started.report("delphi")
+    assert started.resolution() == [] and started.heartbeat.requests > beats
+
+
+def test_hidden_targets_are_named_instead_of_alerted(watch):
+    watch.network.dead.add(SPARTA)
+    watch.network.names.remove("git.example.org")  # a router without hairpin NAT
+    (note,) = watch.run().unwatched
+    assert "sparta" in note and watch.minutes(3) == [(["test: "], [])]
+    watch.network.site_code = 502
+    assert watch.minutes(3) == [([SITE_FAILS], [])]
+
+
+def test_name_that_stops_working_is_an_outage(started):
+    started.network.names.remove("git.example.org")
+    assert started.minutes(3) == [([SITE_FAILS], [])]
+
+
+def test_only_a_failed_delivery_fails_the_command(started, monkeypatch):
+    history, run = started.world.folder / "alerts/sent.json", job.run_alerts
+    monkeypatch.setattr(
+        job, "run_alerts", lambda _, file, __: run(started.world.root("athens"), file, started.environment)
+    )
+    started.report("athens", Condition("gitea@athens", Reason.CONTAINER_ENDED, "has exited", Severity.FAILED))
+    started.hook.code = 404
+    assert gitmesh("status", "--as-node", "--notify", history).exit_code == 1
+    started.hook.code, started.world.now = 200, started.world.now + 60
+    done = gitmesh("status", "--as-node", "--notify", history)
+    assert (done.exit_code, done.output, len(started.messages())) == (0, "", 1)
+    assert gitmesh("status", "--as-node").exit_code == 2
+    with pytest.raises(CommandError):
+        run(started.world.root("athens"), history, {})
