@@ -182,7 +182,6 @@ def test_start_offers_alerts_which_follow_a_move(mesh, monkeypatch):
     monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
     with serving_webhook() as hook:
         done = offer(True, f"y\n\nnot a URL\n{hook.url}\n{hook.url}\ny\n")
-        print(done.output)
         assert done.exit_code == 0, done.output
         assert hook.url not in done.output and len(hook.texts()) == 1
         assert hook.requests > 1, "the heartbeat"

@@ -16,7 +16,7 @@ from tests.cli.commands.alert_setup import Network, job_environment, simulated_n
 from tests.cli.commands.test_status import ReportMailbox
 from tests.cli.mesh_setup import gitmesh
 from tests.host.settled_mesh import origin_offline
-from tests.template import TEMPLATE, bundled_module
+from tests.template import bundled_module
 from tests.webhook import Webhook, serving_webhook
 from tests.world import NODES, World
 
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 SPARTA, DELPHI, SITE = "127.0.0.12", "127.0.0.13", "https://git.example.org"
 SITE_FAILS, SPARTA_DOWN = "incident: sites:gitea@athens (outage)", "incident: sparta (down)"
-GIT_HOST = next(TEMPLATE.glob("assignments/*/gitmesh-git.yaml")).read_text()
+GIT_HOST = "holds: [mesh-git]\nplace: {repo: /srv/git/hellas.git, ssh: /srv/git/.ssh}\n"
 
 
 @dataclass
@@ -141,7 +141,6 @@ def test_symptoms_a_minute_apart_join_their_cause(started):
     started.network.other_code = 502
     started.report("sparta", Condition("postgres@sparta", Reason.UNHEALTHY, "is unhealthy"))
     assert started.minutes(3) == [(["incident: postgres@sparta (outage)"], [])]
-    print(started.texts)
 
 
 def test_dead_git_host_is_one_alert(watch):
@@ -151,7 +150,6 @@ def test_dead_git_host_is_one_alert(watch):
     watch.network.dead.add(DELPHI)
     with origin_offline(watch.world):
         assert watch.minutes(5) == [(["incident: delphi (down)"], [])]
-    print(watch.texts)
     watch.network.dead.clear()
     assert watch.resolution() == [([], ["incident: delphi (down)"])]
 
