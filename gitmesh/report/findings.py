@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.report.causes import Cause, subject_node
-from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, Finding
+from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, AlertFinding
 from gitmesh.report.notices import is_expected
 from gitmesh.report.overview import Overview, describe_cause, suggested_commands
 from gitmesh.report.status import MeshStatus
@@ -44,11 +44,11 @@ class SiteFailure(Struct, frozen=True):
     has_response: bool = False
 
 
-def dead_node_findings(watched: Watchlist, dead: Collection[str], own_node: str) -> Iterator[Finding]:
+def dead_node_findings(watched: Watchlist, dead: Collection[str], own_node: str) -> Iterator[AlertFinding]:
     """Yield a finding for each `dead` node, after one for all of them if `own_node` reaches no other."""
     if len(dead) > 1 and len(dead) == len(watched.nodes):
         everything = watched.failing_with([*dead, own_node, GIT]) | {*map(sites_of, _services(watched))}
-        yield Finding(
+        yield AlertFinding(
             subject=own_node,
             kind=DOWN,
             text=f"{own_node} cannot reach {join_with_and(dead)}, so its own network may be down",
@@ -59,7 +59,7 @@ def dead_node_findings(watched: Watchlist, dead: Collection[str], own_node: str)
     for node in dead:
         affected = watched.failing_with([node])
         git = "; it hosts git, so nothing can be deployed" if GIT in affected else ""
-        yield Finding(
+        yield AlertFinding(
             subject=node,
             kind=DOWN,
             text=f"{node} is down: it does not respond to {own_node} at {watched.nodes[node]}{git}",
@@ -73,15 +73,15 @@ def _services(watched: Watchlist) -> set[str]:
     return {each.service for each in watched.sites}
 
 
-def git_finding(watched: Watchlist, why: str, own_node: str) -> Finding:
+def git_finding(watched: Watchlist, why: str, own_node: str) -> AlertFinding:
     affected = watched.failing_with([GIT])
     text = f"{own_node} cannot read the mesh's status from git: {why}"
-    return Finding(subject=GIT, kind=_OUTAGE, text=text, commands=("gitmesh status",), explains=affected)
+    return AlertFinding(subject=GIT, kind=_OUTAGE, text=text, commands=("gitmesh status",), explains=affected)
 
 
 def site_findings(
     watched: Watchlist, failures: Mapping[WatchedSite, SiteFailure], busy: Collection[str]
-) -> Iterator[Finding]:
+) -> Iterator[AlertFinding]:
     """Yield a finding for each edge that serves none of its sites, then for each service with a failed site.
 
     The `busy` subjects are starting or being deployed, so their findings need no alert yet.
@@ -90,7 +90,7 @@ def site_findings(
         sites = [each for each in watched.sites if each.edge == edge]
         if len(sites) > 1 and all(each in failures and not failures[each].has_response for each in sites):
             affected = frozenset(sites_of(each.service) for each in sites)
-            yield Finding(
+            yield AlertFinding(
                 subject=edge,
                 kind="sites",
                 text=f"no site of {edge} responds: {failures[sites[0]].why}",
@@ -102,7 +102,7 @@ def site_findings(
     for service in sorted({each.service for each in failures}):
         failed = {site: failure for site, failure in failures.items() if site.service == service}
         site, failure = next(iter(failed.items()))
-        yield Finding(
+        yield AlertFinding(
             subject=sites_of(service),
             kind=_OUTAGE,
             text="; ".join(f"{each.url} of {service} fails: {why.why}" for each, why in failed.items()),
@@ -121,7 +121,7 @@ def _is_deploying(condition: Condition) -> bool:
     return condition.reason in _DEPLOYING and condition.severity is Severity.WAITING
 
 
-def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> Iterator[Finding]:
+def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> Iterator[AlertFinding]:
     """Yield a finding for each cause. Only `status` shows the alerts job's own failure to deliver."""
     status = overview.status
     own_jobs = {(id_, Reason.JOB_FAILED) for id_ in status.alerters if node_of(id_) == own_node}
@@ -132,7 +132,7 @@ def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> 
             yield _reported_finding(cause, status, watched)
 
 
-def unassessed(earlier: Iterable[Finding], status: MeshStatus | None) -> Iterator[Finding]:
+def unassessed(earlier: Iterable[AlertFinding], status: MeshStatus | None) -> Iterator[AlertFinding]:
     """Yield the `earlier` findings that no current report confirms or refutes, so that they stay open."""
     silent = {id_ for node in (status.nodes if status else ()) if node.silent for id_ in node.assignments}
     for each in earlier:
@@ -140,7 +140,7 @@ def unassessed(earlier: Iterable[Finding], status: MeshStatus | None) -> Iterato
             yield replace(each, patience=None)
 
 
-def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> Finding:
+def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> AlertFinding:
     condition = cause.condition
     subject = condition.on if condition.reason is Reason.TUNNEL_SILENT else condition.subject
     kind = _kind_of(condition)
@@ -159,7 +159,7 @@ def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> F
         explains, may_explain = set(), frozenset()
     # A wait has no commands, but it may lead the alert about a site that fails because of it.
     hints = suggested_commands(replace(condition, severity=Severity.FAILED), status)
-    return Finding(
+    return AlertFinding(
         subject=subject,
         kind=kind,
         text=describe_cause(cause),

@@ -25,7 +25,7 @@ DOWN = "down"
 _KEY_PREFIX = "incident: "
 
 
-class Finding(Struct, frozen=True, kw_only=True):
+class AlertFinding(Struct, frozen=True, kw_only=True):
     """A problem of `subject` that one run has seen.
 
     It needs an alert once it has lasted `patience` seconds, or not yet if that is None. It is the cause of
@@ -52,7 +52,7 @@ class Finding(Struct, frozen=True, kw_only=True):
 class Sighting(Struct, frozen=True):
     """A finding that every run saw from `first` to `last`, and the key of its incident's leader."""
 
-    finding: Finding
+    finding: AlertFinding
     first: int
     last: int
     incident: str = ""
@@ -61,7 +61,7 @@ class Sighting(Struct, frozen=True):
 Sightings = Mapping[str, Sighting]
 
 
-def track(before: Sightings, found: Sequence[Finding], previous_run: int, now: int) -> Sightings:
+def track(before: Sightings, found: Sequence[AlertFinding], previous_run: int, now: int) -> Sightings:
     """Return the sightings after a run at `now`. `found` must list causes before their symptoms."""
     sightings: dict[str, Sighting] = {}
     for each in found:
@@ -89,7 +89,7 @@ def open_incidents(sightings: Sightings, now: int) -> OpenProblems:
     return OpenProblems(causes, tuple(each.incident for each in members))
 
 
-def _continued(old: Sighting | None, finding: Finding, previous_run: int, now: int) -> Sighting:
+def _continued(old: Sighting | None, finding: AlertFinding, previous_run: int, now: int) -> Sighting:
     if old is None:
         return Sighting(finding, now, now)
     if old.last == previous_run and 0 <= now - previous_run <= _SAME_ONSET_SECONDS:
@@ -140,7 +140,7 @@ def _began_together(one: Sighting, other: Sighting) -> bool:
     return abs(one.first - other.first) <= _SAME_ONSET_SECONDS
 
 
-def _describe(leader: Finding, sightings: Sightings, now: int) -> str:
+def _describe(leader: AlertFinding, sightings: Sightings, now: int) -> str:
     """Return an incident's text: the cause, the sites that fail with it, and the commands to run."""
     sites = [
         url

@@ -26,7 +26,7 @@ from gitmesh.app.status.query import read_status, status_errors
 from gitmesh.app.status.webhook import request_url
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.report import findings
-from gitmesh.report.incidents import SETTLING_SECONDS, Finding, Sighting, open_incidents, track
+from gitmesh.report.incidents import SETTLING_SECONDS, AlertFinding, Sighting, open_incidents, track
 from gitmesh.report.notices import TEST_KEY, OpenProblems, problems_in
 from gitmesh.report.overview import Overview
 from gitmesh.report.watchlist import Watchlist, build_watchlist
@@ -121,7 +121,7 @@ def _with_new_targets(results: ProbeResults, old: Watchlist, new: Watchlist) -> 
 
 def _findings(
     node: str, reading: _Reading, results: ProbeResults, baseline: Baseline, before: _Memory
-) -> Iterator[Finding]:
+) -> Iterator[AlertFinding]:
     """Yield this run's findings, causes before symptoms."""
     watched, overview = reading.watched, reading.overview
     status = overview.status if overview else None

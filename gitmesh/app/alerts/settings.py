@@ -11,7 +11,7 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import local_declaration
 from gitmesh.app.status.mail import MailDestination
-from gitmesh.app.status.notify import Destination, WebhookDestination
+from gitmesh.app.status.notify import AlertDestination, WebhookDestination
 from gitmesh.trust.secret import Secret
 
 RECONFIGURE = "gitmesh add alerts"
@@ -22,7 +22,7 @@ class JobSettings(Struct, frozen=True):
     """The job's settings. A destination's name changes with its settings, which gives it a new history."""
 
     mesh: str
-    destinations: Mapping[str, Destination]
+    destinations: Mapping[str, AlertDestination]
     heartbeat: Secret | None
     authority: str
 
@@ -30,7 +30,7 @@ class JobSettings(Struct, frozen=True):
 def read_settings(environment: Mapping[str, str], root: Path) -> JobSettings:
     """Return the settings. Raises `CommandError` if there is no destination, and `OSError`."""
     values = _Variables(environment)
-    authority, destinations = values.file("AUTHORITY"), dict[str, Destination]()
+    authority, destinations = values.file("AUTHORITY"), dict[str, AlertDestination]()
     if url := values.file("WEBHOOK").strip():
         destinations[_versioned("webhook", url, authority)] = WebhookDestination(Secret(url), authority)
     if recipient := values.text("EMAIL"):

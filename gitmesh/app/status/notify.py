@@ -27,7 +27,7 @@ _RETRIES_KEY = ".retries"
 """The history file's entry for postponed deliveries. Its other keys are webhook names, which have no dot."""
 
 
-class Destination(Protocol):
+class AlertDestination(Protocol):
     def deliver(self, mesh: str, notices: DueNotices, now: int) -> DeliveryFailure | None:
         """Send the notices as one message. Return None on success."""
 
@@ -60,7 +60,7 @@ class _NotifyState(Struct, frozen=True):
 
 def notify(
     mesh: str,
-    destinations: Mapping[str, str | Destination],
+    destinations: Mapping[str, str | AlertDestination],
     problems: OpenProblems,
     history_file: Path,
     now: int,
@@ -103,7 +103,7 @@ def notified_of(key: str, history_file: Path) -> set[str]:
 
 
 def _deliver(
-    destination: str | Destination, mesh: str, notices: DueNotices, now: int
+    destination: str | AlertDestination, mesh: str, notices: DueNotices, now: int
 ) -> DeliveryFailure | None:
     if isinstance(destination, str):
         return _post(lambda body: post_webhook(destination, body, now), mesh, notices)

@@ -19,10 +19,12 @@ from msgspec.structs import replace
 from gitmesh.app.add.alerts import AlertSetup
 from gitmesh.app.alerts.settings import read_settings
 from gitmesh.app.edits.assign import AssignOptions
+from gitmesh.app.status.webhook import request_url
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.commands import start
 from gitmesh.core.model.notices import DueNotices, NoticeHistory
 from gitmesh.core.model.refusal import Code
+from gitmesh.repo.yaml.validate import check
 from tests.apps.mailpit import MAILPIT, PASSWORD, USER
 from tests.cli.commands.alert_setup import drive_from_add, run_job, simulated_network
 from tests.cli.commands.test_add import add, add_json
@@ -123,6 +125,32 @@ def test_ntfy_gets_one_test_message_for_each_run(mesh, tmp_path, monkeypatch):
 
         add(mesh, "alerts", "--yes", secret(tmp_path, "webhook", f"http://{address}/second"))
         assert (count("first"), count("second")) == (2, 1)
+
+
+@pytest.mark.real
+def test_ntfy_accepts_the_login_in_the_url(tmp_path, monkeypatch):
+    require(shutil.which("ntfy"), "ntfy is not installed")
+    address = f"127.0.0.1:{free_port()}"
+    monkeypatch.setenv("NTFY_AUTH_FILE", str(tmp_path / "users.db"))
+    monkeypatch.setenv("NTFY_AUTH_DEFAULT_ACCESS", "deny-all")
+    monkeypatch.setenv("NTFY_PASSWORD", "a@b")
+    with serving(["ntfy", "serve", "--listen-http", address], f"http://{address}/v1/health"):
+        subprocess.run(["ntfy", "user", "add", "--role=admin", "ada"], check=True, capture_output=True)
+        assert request_url(f"http://{address}/alerts", {"message": "x"}, 0).status == 403
+        assert request_url(f"http://ada:a%40b@{address}/alerts", {"message": "x"}, 0) is None
+
+
+@pytest.mark.parametrize(
+    ("job", "is_valid"),
+    [
+        ({"host": ["true"], "when": {"mail": {"env": {"A": "b"}}}}, True),
+        ({"host": ["true"], "when": {"mail": {"files": {"/a": "b"}}}}, False),
+        ({"in": "web", "command": ["true"], "when": {"mail": {"env": {"A": "b"}}}}, False),
+    ],
+)
+def test_host_job_may_have_conditional_variables(job, is_valid):
+    module = {"module": "a", "jobs": {"run": {"at": "daily", **job}}}
+    assert (check("module", "modules/a/module.yaml", module) == []) == is_valid
 
 
 @pytest.mark.real
