@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
-from typing import Self
+from typing import BinaryIO, Self
 
 STAGED = ".gitmesh-"
 """The name prefix of staged files and directories."""
@@ -212,6 +212,15 @@ class RootDir:
             _closing_descriptor(_open_at(directory, name, os.O_RDONLY | os.O_NONBLOCK)) as descriptor,
         ):
             return _read_all(descriptor, limit)
+
+    def reader(self, relative: str) -> BinaryIO:
+        """Open a regular file that may still grow. The caller closes it."""
+        with self._open_parent(relative) as (directory, name):
+            descriptor = _open_at(directory, name, os.O_RDONLY | os.O_NONBLOCK)
+            if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+                os.close(descriptor)
+                raise OSError(errno.EINVAL, "expected a regular file")
+            return os.fdopen(descriptor, "rb")
 
     def read_if_there(self, relative: str) -> bytes | None:
         try:

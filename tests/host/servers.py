@@ -377,6 +377,15 @@ def newer_caddy_in(folder: Path) -> Server:
     return _caddy(str(program), folder)
 
 
+def caddy_at_socket(folder: Path, make: Make[Server] = newer_caddy_in) -> Server:
+    """Set up a Caddy whose admin API is on a socket in `folder`."""
+    server = make(folder)
+    options = (folder / "Caddyfile").read_text().partition("  }\n")[2].rpartition("}\n:")[0]
+    admin = f"admin unix/{folder}/admin.sock"
+    (folder / "Caddyfile").write_text(f"{{\n{admin}\n{options}}}\n:{server.port} {{\nmetrics\n}}\n")
+    return server
+
+
 def _caddy(program: str, folder: Path) -> Server:
     """Set up a Caddy that starts like the template's but issues its own certificates."""
     names = ("port", "http", "https", "metrics")
@@ -386,6 +395,11 @@ def _caddy(program: str, folder: Path) -> Server:
     places = dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(folder))
     command = (program, "run", "--resume", "--config", str(folder / "Caddyfile"))
     return Server(command, folder, "caddy", ports["port"], places)
+
+
+def caddy_loads(server: Server) -> int:
+    """Return how many configurations Caddy was sent and began to load, or already had."""
+    return sum(map(server.log.count, ("admin endpoint started", "config is unchanged")))
 
 
 def caddy_backend(server: Server) -> Backend:

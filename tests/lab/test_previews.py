@@ -128,8 +128,8 @@ def instances_on_version(operator: Workstation, version: int) -> set[str]:
 
 
 def reload_times(operator: Workstation) -> list[float]:
-    log = operator.lab[SERVER].shell("journalctl -o cat -u example.caddy.caddy | grep -F admin.api")
-    return [each["ts"] for each in map(json.loads, log.splitlines()) if each.get("method") == "POST"]
+    started = "journalctl -o cat -u example.caddy.caddy | grep -F 'admin endpoint started'"
+    return [json.loads(each)["ts"] for each in operator.lab[SERVER].shell(started).splitlines()]
 
 
 def was_dropped_by_reload(request: dict[str, Any], reloads: list[float]) -> bool:

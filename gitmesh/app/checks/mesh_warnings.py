@@ -30,7 +30,12 @@ from gitmesh.core.resolve.mass_removal import removed_node_warnings
 from gitmesh.core.resolve.path_warnings import ownership_warnings, unmounted_path_warnings
 from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.core.resolve.routes import leftover_port_warnings, podman_proxy_warnings, uncovered_name_warnings
+from gitmesh.core.resolve.routes import (
+    leftover_port_warnings,
+    podman_proxy_warnings,
+    request_log_warnings,
+    uncovered_name_warnings,
+)
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import superseded_files
@@ -49,6 +54,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += leftover_port_warnings(mesh)
     found += backup_warnings(mesh)
     found += podman_proxy_warnings(mesh)
+    found += request_log_warnings(mesh)
     found += removed_node_warnings(mesh, checkout.record)
     found += left_data_warnings(mesh, checkout.record)
     found += paused_target_warnings(mesh, checkout.record, int(time.time()))

@@ -104,6 +104,8 @@ def _render_mesh_yaml(options: InitOptions) -> str:
         f"gitmesh: {render(__version__)}\n\n"
         "# Check weekly for newer images, and show them in `gitmesh status`. This updates nothing.\n"
         "check-images: true\n\n"
+        "# Keep recent requests on Caddy's node, for `gitmesh logs NAME --requests`.\n"
+        "request-log: true\n\n"
         f"domain: {render(options.domain)}\n"
     )
 

@@ -28,6 +28,7 @@ from gitmesh.core.declare.route_spec import (
     declared_asks,
     health_hosts,
     proxy_options,
+    request_log_options,
     start_first_ports,
 )
 from gitmesh.core.definition.unused import contract_fields_read
@@ -429,6 +430,7 @@ def _build_provision_spec(
         options={
             **provisioner.options,
             **proxy_options(resolution.mesh, assignment, provisioner),
+            **request_log_options(resolution.mesh, assignment, provisioner),
             **certificate_options(resolution.reader, assignment.node, provisioner),
         },
         consumers=consumers,

@@ -14,6 +14,7 @@ from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, ProviderKind, Provisioner, Tree
+from gitmesh.core.model.request_log import REQUEST_LOG, can_log_requests
 from gitmesh.core.model.route import (
     OPTIONS,
     SIGN_IN_SERVER,
@@ -59,6 +60,12 @@ def proxy_options(mesh: Mesh, assignment: Assignment, provisioner: Provisioner) 
     if not ranges or provisioner.adapter != "edge":
         return {}
     return {BEHIND_PROXY: {"ranges": list(ranges), "port": CONTAINER_PORT}}
+
+
+def request_log_options(mesh: Mesh, assignment: Assignment, provisioner: Provisioner) -> dict[str, Json]:
+    """Return the adapter option for an edge that logs requests, or nothing for any other provider."""
+    is_on = mesh.request_log and can_log_requests(mesh.modules[assignment.module], provisioner)
+    return {REQUEST_LOG: True} if is_on else {}
 
 
 def health_hosts(

@@ -49,6 +49,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "backup.s3-lookup": V0_4,
         "rollout.then": V0_3,
         "behind-proxy": V0_4,
+        "request-log": V0_5,
         "check-images": V0_4,
         "isolation": V0_4,
         "shared-secrets": V0_4,

@@ -641,6 +641,7 @@ class Mesh(Struct, frozen=True):
     previews: PreviewSettings = PreviewSettings()
     behind_proxy: tuple[str, ...] = ()
     """The address ranges of the reverse proxy in front of the edge."""
+    request_log: bool = False
     check_images: bool = False
     overview_free_text: bool = False
     isolation: Isolation = Isolation.REPORT

@@ -15,6 +15,7 @@ from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import LOST_ORPHANS, PRODUCTION, Module, ProviderKind
 from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Fix, Refusal
+from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -38,6 +39,9 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if mesh.check_images:
         at = At("mesh.yaml", (CHECK_IMAGES,))
         yield from gate.check(KeyScope.MESH, CHECK_IMAGES, "mesh.yaml", f"the mesh uses `{CHECK_IMAGES}`", at)
+    if mesh.request_log:
+        at = At("mesh.yaml", (REQUEST_LOG,))
+        yield from gate.check(KeyScope.MESH, REQUEST_LOG, "mesh.yaml", f"the mesh uses `{REQUEST_LOG}`", at)
     if mesh.shared_secrets:
         at = mesh.at.child("shared-secrets")
         yield from gate.check(KeyScope.MESH, "shared-secrets", "mesh.yaml", "the mesh shares secrets", at)

@@ -13,6 +13,7 @@ from gitmesh.core.model.hostname import LOCAL_SUFFIXES, canonical_hostname, cove
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, drop_fix
+from gitmesh.core.model.request_log import REQUEST_LOG, can_log_requests
 from gitmesh.core.model.route import (
     FORWARD_AUTH,
     OPTIONS,
@@ -156,6 +157,17 @@ def podman_proxy_warnings(mesh: Mesh) -> Iterator[Refusal]:
             fix = Fix("if the proxy runs in podman, give it the host network and list 127.0.0.1")
             at = At("mesh.yaml", (BEHIND_PROXY, index))
             yield Refusal(Code.ROUTE_BAD, at.file, message, at, answers=(fix,))
+
+
+def request_log_warnings(mesh: Mesh) -> Iterator[Refusal]:
+    """Warn about each provider of routes that ignores `request-log`."""
+    for edge in mesh.assignments.values() if mesh.request_log else ():
+        module = mesh.modules.get(edge.module)
+        route = module.provides.get("route") if module else None
+        if module and route and not can_log_requests(module, route.provisioner):
+            message = f"{edge.id} logs no requests: that needs Caddy, with its admin API on a socket"
+            fix = Fix(f"update the module, or remove `{REQUEST_LOG}`", "gitmesh catalogue update caddy")
+            yield Refusal(Code.ROUTE_BAD, edge.id, message, At("mesh.yaml", (REQUEST_LOG,)), answers=(fix,))
 
 
 def _option_problems(

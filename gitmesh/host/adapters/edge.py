@@ -24,6 +24,7 @@ from cryptography import x509
 
 from gitmesh.core.model.hostname import covers_hostname
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.request_log import REQUEST_LOG, REQUEST_LOG_FOLDER
 from gitmesh.core.model.rotation import Slot
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import (
@@ -43,6 +44,12 @@ from gitmesh.host.adapters.edge_certificate import (
     damaged_certificate_folder,
     missing_certificate_hint,
     with_provided_certificate,
+)
+from gitmesh.host.adapters.edge_log import (
+    has_request_log,
+    lacks_request_log,
+    set_request_log,
+    with_quiet_admin,
 )
 from gitmesh.host.adapters.edge_proxy import FrontProxy
 from gitmesh.host.adapters.edge_relay import relay_ranges
@@ -91,7 +98,11 @@ class CaddyEdge:
     def inventory(self, backend: Backend) -> Inventory:
         """Return the identities that have a route, with a remark for each certificate to renew."""
         config, _ = self._read_config(backend)
-        return Inventory(resources=route_owners(config), remarks=(*self._expiry_remarks(backend, config),))
+        remarks = [*self._expiry_remarks(backend, config)]
+        if REQUEST_LOG in backend.options and lacks_request_log(config):
+            folder = f"{backend.location}/{REQUEST_LOG_FOLDER}"
+            remarks.append(f"Caddy cannot log requests in {folder}; free up disk space, or remove that path")
+        return Inventory(resources=route_owners(config), remarks=tuple(remarks))
 
     def observe(self, backend: Backend) -> Mapping[str, str]:
         """Return a fingerprint of each identity's routes, which a renewed certificate also changes."""
@@ -130,7 +141,7 @@ class CaddyEdge:
         """Check that Caddy has the consumer's route and serves a certificate for its name."""
         config, _ = self._read_config(backend)
         routes = {consumer.as_: build_route(backend, consumer)}
-        if with_routes(config, routes, proxy=FrontProxy.of(backend), relays=relay_ranges(backend)) != config:
+        if _editor(backend, (), logs_requests=has_request_log(config))(config, routes) != config:
             raise RejectedError(f"{consumer.to}: Caddy has no such route")
         self._check_certificate(backend, https_port(config), consumer)
 
@@ -153,9 +164,22 @@ class CaddyEdge:
 
     def _update_routes(self, backend: Backend, routes: Routes, removed: Collection[str]) -> int:
         """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
-        edit = partial(
-            with_routes, removed=removed, proxy=FrontProxy.of(backend), relays=relay_ranges(backend)
-        )
+        if REQUEST_LOG in backend.options:
+            try:
+                return self._load(backend, routes, _editor(backend, removed, logs_requests=True))
+            except RejectedError:
+                # Routes must not depend on the log. Caddy opens its file only in the first such reload.
+                if has_request_log(self._read_config(backend)[0]):
+                    raise
+        port = self._load(backend, routes, _editor(backend, removed, logs_requests=False))
+        if REQUEST_LOG not in backend.options and backend.location:
+            with suppress(OSError), RootDir(backend.root) as root:
+                if root.exists(folder := f"{backend.location}/{REQUEST_LOG_FOLDER}"):
+                    root.remove_tree(folder)
+        return port
+
+    def _load(self, backend: Backend, routes: Routes, edit: Callable[..., Any]) -> int:
+        """Reload Caddy if `edit` changes its configuration. Return Caddy's HTTPS port."""
         for _ in range(_TRIES):
             running, etag = self._read_config(backend)
             config = with_provided_certificate(backend, running)
@@ -165,6 +189,7 @@ class CaddyEdge:
             self._reject_damaged_certificates(backend, added_names(running, routes))
             if self._prepare_reload(backend):
                 config = with_reload_delay(config, str(time.time_ns()))
+            config = with_quiet_admin(config)  # never the only reason for a reload
             wanted = edit(config, routes, rewrite=True)
             status, message = self._write_config(backend, with_full_duplex(wanted), etag)
             if any(setting in message for setting in FULL_DUPLEX):
@@ -276,6 +301,18 @@ class CaddyEdge:
         for name in names:
             if pid is not None and (folder := damaged_certificate_folder(pid, name)):
                 raise RejectedError(f"the certificate of {name} is damaged{_removal_hint(folder)}{then}")
+
+
+def _editor(backend: Backend, removed: Collection[str], *, logs_requests: bool) -> Callable[..., Any]:
+    """Return a function like `with_routes` that also applies the backend's options."""
+    proxy, relays = FrontProxy.of(backend), relay_ranges(backend)
+
+    def edit(config: Any, routes: Routes, *, rewrite: bool = False) -> Any:
+        edited = with_routes(config, routes, removed, rewrite=rewrite, proxy=proxy, relays=relays)
+        set_request_log(edited, enabled=logs_requests)
+        return edited
+
+    return edit
 
 
 def _near_expiry(certificate: x509.Certificate) -> datetime | None:

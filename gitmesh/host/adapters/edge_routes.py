@@ -21,7 +21,7 @@ Routes = Mapping[str, Mapping[str, Json]]
 """Routes without IDs, by consumer identity."""
 
 _ID_PREFIX = "gitmesh-"
-_NOT_FOUND_GROUP = "gitmesh_not_found"
+NOT_FOUND_GROUP = "gitmesh_not_found"
 _PROXIED_SERVER = "gitmesh_proxied"
 _RELAY_SERVER = "gitmesh_relayed"
 _DELAY_SERVER = "gitmesh_reload"
@@ -59,7 +59,7 @@ def added_names(config: Any, routes: Routes) -> list[str]:
 def route_fingerprints(config: Any) -> dict[str, str]:
     """Return, by identity, a fingerprint of its routes and of the listeners and TLS settings."""
     listeners = {name: {**each, "routes": None} for name, each in _servers(config).items()}
-    shared = fingerprint(listeners, https_port(config), _nested_object(config, "apps", "tls"))
+    shared = fingerprint(listeners, https_port(config), nested_object(config, "apps", "tls"))
     found: dict[str, str] = {}
     for name, server in _servers(config).items():
         for each in server.get("routes") or ():
@@ -70,7 +70,7 @@ def route_fingerprints(config: Any) -> dict[str, str]:
 
 def https_port(config: Any) -> int:
     """Return the port on which Caddy accepts HTTPS."""
-    return int(_nested_object(config, "apps", "http").get("https_port", 443))
+    return int(nested_object(config, "apps", "http").get("https_port", 443))
 
 
 def with_routes(
@@ -101,7 +101,7 @@ def with_routes(
     before = [each for each in proxied.get("routes", ()) if _route_owner(each)]
     desired = with_forwarded_client(_by_id(routes, ""))
     after = _in_match_order(_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite))
-    _create_object(config, "apps", "http", "servers")[_PROXIED_SERVER] = proxy.server(after)
+    create_object(config, "apps", "http", "servers")[_PROXIED_SERVER] = proxy.server(after)
     return config
 
 
@@ -142,7 +142,7 @@ def _set_https_routes(config: Any, routes: Routes, removed: Collection[str], *, 
             server["protocols"] = ["h1", "h2"]
         main_server, hosts[OWN_SERVER] = OWN_SERVER, [""]
         config = config or {}
-        _create_object(config, "apps", "http", "servers")[OWN_SERVER] = server
+        create_object(config, "apps", "http", "servers")[OWN_SERVER] = server
     for name, found in _servers(config).items():
         suffix = "" if name == main_server else f".{name}"  # IDs must be unique
         reached = name == main_server or not all(map(_is_loopback, hosts[name]))
@@ -166,7 +166,7 @@ def _in_match_order(routes: Iterable[Any]) -> list[Any]:
     # Caddy's default for a path without a route is an empty response with status 200.
     if partial := {host for each in filter(_path_length, ordered) for host in each["match"][0]["host"]}:
         handle = [{"handler": "static_response", "status_code": 404}]
-        ordered.append({"group": _NOT_FOUND_GROUP, "match": [{"host": sorted(partial)}], "handle": handle})
+        ordered.append({"group": NOT_FOUND_GROUP, "match": [{"host": sorted(partial)}], "handle": handle})
     return ordered
 
 
@@ -183,16 +183,16 @@ def _certificate_file(route: Mapping[str, Any]) -> str:
 def _load_certificates(config: Any) -> None:
     """Make `config` load exactly the certificate files that its routes name, besides unmanaged files."""
     files = set(filter(None, map(_certificate_file, _all_routes(config))))
-    before = _nested_object(config, "apps", "tls", "certificates").get("load_files") or []
+    before = nested_object(config, "apps", "tls", "certificates").get("load_files") or []
     after = [each for each in before if each.get("tags") != [CERTIFICATE]]
     after += [{"certificate": each, "key": each, "tags": [CERTIFICATE]} for each in sorted(files)]
     if after != before:
-        _create_object(config, "apps", "tls", "certificates")["load_files"] = after
+        create_object(config, "apps", "tls", "certificates")["load_files"] = after
 
 
 def inline_chain(config: Any) -> str:
     """Return the managed inline certificate without its key, or ""."""
-    loaded = _nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
+    loaded = nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
     return next((each["certificate"] for each in loaded if each.get("tags") == [CERTIFICATE]), "")
 
 
@@ -201,14 +201,14 @@ def with_inline_certificate(config: Any, pem: Secret | None) -> Any:
 
     Unlike a mounted file, an inline certificate is replaced by a reload, which interrupts no site.
     """
-    before = _nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
+    before = nested_object(config, "apps", "tls", "certificates").get("load_pem") or []
     after = [each for each in before if each.get("tags") != [CERTIFICATE]]
     if pem is not None:
         chain, marker, key = pem.text().partition("-----BEGIN PRIVATE KEY")
         after.append({"certificate": chain, "key": marker + key, "tags": [CERTIFICATE]})
     if after != before:
         config = copy.deepcopy(config or {})
-        _create_object(config, "apps", "tls", "certificates")["load_pem"] = after
+        create_object(config, "apps", "tls", "certificates")["load_pem"] = after
     return config
 
 
@@ -234,9 +234,9 @@ def with_reload_delay(config: Any, token: str) -> Any:
     on an abstract socket with a unique `token`.
     """
     config = copy.deepcopy(config or {})
-    _create_object(config, "apps", "http").setdefault("shutdown_delay", _RELOAD_DELAY)
+    create_object(config, "apps", "http").setdefault("shutdown_delay", _RELOAD_DELAY)
     server = {"listen": [f"unix/@gitmesh-{token}"], "protocols": ["h1"], "automatic_https": {"disable": True}}
-    _create_object(config, "apps", "http", "servers")[_DELAY_SERVER] = server
+    create_object(config, "apps", "http", "servers")[_DELAY_SERVER] = server
     return config
 
 
@@ -265,7 +265,7 @@ def _merge_routes(
             yield (
                 wanted if rewrite or each == wanted or without_delay(each) != without_delay(wanted) else each
             )
-        elif _route_owner(each) not in ours and each.get("group") != _NOT_FOUND_GROUP:
+        elif _route_owner(each) not in ours and each.get("group") != NOT_FOUND_GROUP:
             yield each
 
 
@@ -299,7 +299,7 @@ def _is_loopback(host: str) -> bool:
 
 
 def _servers(config: Any) -> dict[str, Any]:
-    return _nested_object(config, "apps", "http", "servers")
+    return nested_object(config, "apps", "http", "servers")
 
 
 def _managed_servers(config: Any) -> list[Any]:
@@ -307,17 +307,23 @@ def _managed_servers(config: Any) -> list[Any]:
     return [server for name, server in _servers(config).items() if name in names]
 
 
+def routing_servers(config: Any) -> list[Any]:
+    """Return the managed servers, and the others that have a managed route."""
+    routed = (each for each in _servers(config).values() if any(map(_route_owner, each.get("routes") or ())))
+    return [*_managed_servers(config), *routed]
+
+
 def _all_routes(config: Any) -> Iterator[Any]:
     return (each for server in _servers(config).values() for each in server.get("routes") or ())
 
 
-def _nested_object(config: Any, *path: str) -> dict[str, Any]:
+def nested_object(config: Any, *path: str) -> dict[str, Any]:
     for name in path:
         config = (config or {}).get(name)
     return config or {}
 
 
-def _create_object(config: Any, *path: str) -> Any:
+def create_object(config: Any, *path: str) -> Any:
     """Return the object at `path`, adding it and its parents to `config` if they are missing."""
     for name in path:
         config[name] = config = config.get(name) or {}

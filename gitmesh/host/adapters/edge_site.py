@@ -8,9 +8,11 @@ from ipaddress import ip_network
 
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.core.model.route import SERVICE_STOPPED, SIGN_IN_SERVER, START_FIRST_PORTS
 from gitmesh.host.adapters import edge_sign_in
 from gitmesh.host.adapters.base import Backend, Consumer, RejectedError
+from gitmesh.host.adapters.edge_log import label_handler
 from gitmesh.host.adapters.edge_routes import CERTIFICATE, STREAM_CLOSE_DELAY
 
 HOLD_SECONDS = 60
@@ -77,7 +79,8 @@ def build_route(backend: Backend, consumer: Consumer) -> dict[str, Json]:
     steps = [*_access_steps(backend, consumer), *inner]
     handlers = [
         *([{"handler": "vars", CERTIFICATE: asks["certificate"]}] if asks.get("certificate") else ()),
-        edge_sign_in.REMOVE_IDENTITY,
+        edge_sign_in.REMOVE_IDENTITY,  # Caddy's metrics name a route after its first handler
+        *([label_handler(consumer.as_)] if REQUEST_LOG in backend.options else ()),
         _KEEP_SMALL_BODY,  # after the sign-in check, which copies the request, it would empty the body
         *([{"handler": "subroute", "routes": steps}] if steps else ()),
         *_forward(backend, consumer, asks.get("upstream")),

@@ -16,6 +16,7 @@ from pathlib import Path
 from stat import S_ISREG
 
 from gitmesh.core.model.backup import PartSize
+from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
 from gitmesh.host.backup.checkpoints import save_in_steps
 from gitmesh.host.backup.dumps import spare_bytes
 from gitmesh.host.backup.points import PART_TAG, walk
@@ -23,7 +24,7 @@ from gitmesh.host.backup.restic import BackupCause, BackupError, Repository, Sav
 from gitmesh.host.backup.scratch_copy import ScratchCopy
 from gitmesh.host.node.programs import run
 
-_TRANSFER_FOLDERS = (".gitmesh.staging-*", ".gitmesh.replaced-*")
+_LOCAL_FOLDERS = (".gitmesh.staging-*", ".gitmesh.replaced-*", REQUEST_LOG_FOLDER)
 _TIMESTAMP_SLACK_SECONDS = 2
 """File systems round timestamps down."""
 _CATCH_UP_SECONDS = 300
@@ -36,7 +37,7 @@ class SourceDirectory:
     """The directory requirement `name`. The patterns `exclude` and the `marked` folders are relative."""
 
     def __init__(self, name: str, path: str, exclude: Iterable[str], marked: Iterable[str]) -> None:
-        self.name, self.path, self._exclude = name, path, (*_TRANSFER_FOLDERS, *exclude)
+        self.name, self.path, self._exclude = name, path, (*_LOCAL_FOLDERS, *exclude)
         self._excluded = _exclusion_regex(path, self._exclude)
         self.live: set[str] = set()
         for each in marked:

@@ -13,6 +13,7 @@ from msgspec import Struct
 from gitmesh.core.data.marker import Marker, marker_of
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.node.home import HOME
 
@@ -23,7 +24,7 @@ NEXT_PLACE = "next"
 """The state file that names the target of a manual upgrade."""
 QUIET = 30
 """A manual restore counts as finished after this many seconds without a write."""
-_NOT_CONTENT = frozenset({MARKER, "lost+found"})
+_NOT_CONTENT = frozenset({MARKER, "lost+found", REQUEST_LOG_FOLDER})
 _DISK_ERRORS = frozenset({errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE})
 
 

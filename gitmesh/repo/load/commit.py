@@ -35,6 +35,7 @@ from gitmesh.core.model.refusal import (
     drop_fix,
     relocate_refusal,
 )
+from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.core.model.wording import closest_match
 from gitmesh.repo.git.path_grammar import intended_names
 from gitmesh.repo.load import drop_ins
@@ -232,6 +233,7 @@ class _CommitLoader:
             previews=convert(settings.get("previews", {}), PreviewSettings),
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
+            request_log=settings.get(REQUEST_LOG, False),
             check_images=settings.get(CHECK_IMAGES, False),
             overview_free_text=settings.get("overview", {}).get("free-text", False),
             rollout=rollout_of(settings),

@@ -43,6 +43,7 @@ mesh:
   check-images: true
   overview.free-text: true
   behind-proxy: [192.0.2.1]
+  request-log: true
   previews.limit: 9
   previews.memory: 256m
   previews.lifetime: 3d

@@ -38,7 +38,15 @@ from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
 from tests.host.server_benches import EdgeBench
-from tests.host.servers import ADDRESS, Server, caddy_in, free_port, newer_caddy_in, temporary_server
+from tests.host.servers import (
+    ADDRESS,
+    Server,
+    caddy_in,
+    caddy_loads,
+    free_port,
+    newer_caddy_in,
+    temporary_server,
+)
 from tests.real import require
 
 UNREACHABLE_CA = {"module": "acme", "ca": "http://127.0.0.1:1/"}
@@ -199,7 +207,8 @@ def test_unmanaged_routes_are_preserved(alone: EdgeBench) -> None:
     assert alone.rows(first, None) == [second.as_]
     for each in (first, second, second):
         alone.adapter.remove(alone.backend, each)
-    assert admin_request(alone, "GET", "/config/") == before
+    quiet_admin = {"logging": {"logs": {"default": {"exclude": ["admin.api"]}}}}
+    assert admin_request(alone, "GET", "/config/") == before | quiet_admin
 
 
 @pytest.mark.real
@@ -209,7 +218,7 @@ def test_all_changes_are_one_request(alone: EdgeBench) -> None:
     its = CaddyEdge()
 
     def changes() -> int:
-        return alone.server.log.count('"method":"POST"')
+        return caddy_loads(alone.server)
 
     stays, leaves, *come = (alone.consumer() for _ in range(8))
     its.ensure_all(alone.backend, [stays, leaves])
@@ -428,13 +437,13 @@ def test_pull_restores_lost_routes_and_removes_old_ones(newer: EdgeBench) -> Non
         served = ServedConsumers(with_new_consumers(declared, {"caddy@delphi"}, served.consumers))
         before, changes = (
             PreviousProvision(served=served.consumers),
-            newer.server.log.count('"method":"POST"'),
+            caddy_loads(newer.server),
         )
         provided = provide(declared, {"caddy@delphi"}, {}, before=before, to_vault=lambda *_: "")
         assert provided.failed == []
         assert {each.on.partition(" of ")[0] for each in provided.waiting} <= {"the certificate"}
         served = Deprovisioner(declared, {}, provided).clean_up(served, 1, lambda *_: False)
-        return served, newer.server.log.count('"method":"POST"') - changes
+        return served, caddy_loads(newer.server) - changes
 
     served, changes = pulled(ServedConsumers(), first)
     assert (newer.rows(apps[0], None), changes) == ([apps[0].as_], 1)

@@ -18,7 +18,7 @@ from gitmesh.host.adapters.edge import CaddyEdge
 from tests.apps.wait import wait_until
 from tests.certificates import self_signed
 from tests.host.server_benches import EdgeBench
-from tests.host.servers import caddy_in, newer_caddy_in
+from tests.host.servers import caddy_in, caddy_loads, newer_caddy_in
 from tests.lab.dns_provider import API_SERVER, TOKEN, ZONE_SERVER, credentials, lego_image
 from tests.lab.enclosure import CommandResult, Enclosure, enclosure
 from tests.real import PROJECT, require
@@ -171,11 +171,11 @@ def test_caddy_follows_the_certificate(request: pytest.FixtureRequest, lego: Leg
         bench.adapter.confirm(backend, route, None)
         assert served() == current
 
-    loads = bench.server.log.count('"method":"POST"')
+    loads = caddy_loads(bench.server)
     CaddyEdge().ensure_all(backend, [route])
     (lego.data / "current.pem").unlink()
     CaddyEdge().ensure_all(backend, [route])
-    assert bench.server.log.count('"method":"POST"') == loads > 0
+    assert caddy_loads(bench.server) == loads > 0
     bench.server.stop()
     bench.server.start()
     wait_until(lambda: served() == current, 60)

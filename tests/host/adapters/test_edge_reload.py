@@ -11,20 +11,20 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException, parse_headers
-from pathlib import Path
 from threading import Event
 
 import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY
+from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.host.adapters import edge, edge_routes
 from gitmesh.host.adapters.base import Backend, NotReadyError, RejectedError
 from gitmesh.host.adapters.edge import CaddyEdge
 from gitmesh.host.runtimes.listener_steering import steer_to_next_listeners
 from tests.host.adapters.test_edge import UNREACHABLE_CA
 from tests.host.server_benches import EdgeBench
-from tests.host.servers import ADDRESS, Server, free_port, newer_caddy_in
+from tests.host.servers import ADDRESS, caddy_at_socket, caddy_loads, free_port
 from tests.real import require
 
 pytestmark = pytest.mark.real
@@ -32,14 +32,6 @@ CHANGES = int(os.environ.get("GITMESH_ROUTE_CHANGES", "2"))
 CLIENTS = 6
 LATENCY = 0.05
 """The seconds between a client's handshake and its request."""
-
-
-def caddy_at_socket(folder: Path) -> Server:
-    server = newer_caddy_in(folder)
-    options = (folder / "Caddyfile").read_text().partition("  }\n")[2].rpartition("}\n:")[0]
-    admin = f"admin unix/{folder}/admin.sock"
-    (folder / "Caddyfile").write_text(f"{{\n{admin}\n{options}}}\n:{server.port} {{\nmetrics\n}}\n")
-    return server
 
 
 @pytest.fixture
@@ -65,7 +57,7 @@ def routed(bench, **asks):
 
 
 def load_requests(bench):
-    return bench.server.log.count('"method":"POST"')
+    return caddy_loads(bench.server)
 
 
 def visit(bench, name, method):
@@ -83,6 +75,7 @@ def visit(bench, name, method):
 
 
 def test_new_connections_survive_route_changes(bench):
+    bench.backend = replace(bench.backend, options={REQUEST_LOG: True})
     name, preview, done = routed(bench).asks["name"], bench.consumer(), Event()
 
     def browse(method):

@@ -13,6 +13,7 @@ from typing import Any, cast
 import pytest
 
 from gitmesh.core.model.backup import DAY, WHOLE, PartSize, Point, Retention
+from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
 from gitmesh.host.backup.directories import SourceDirectory, UnmarkedFiles
 from gitmesh.host.backup.points import expire_points, fetch_point, list_points, retained_points
 from gitmesh.host.backup.restic import BackupCause, Repository, Saved
@@ -56,6 +57,7 @@ def contents(folder: Path) -> dict[str, str]:
 def test_the_walk_skips_marked_and_excluded_data_and_follows_no_link(data: Path) -> None:
     (data / "link").symlink_to(data / "files")
     (data / "cache/inner").mkdir(parents=True)
+    (data / REQUEST_LOG_FOLDER).mkdir()
     marked = ("files/media/", "link/media", "cache/inner", "index")
     directory = SourceDirectory("data", str(data), ("**/*.log", "c?che/", "ind"), marked)
     assert directory.live == {f"{data}/files/media"}

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from gitmesh import __version__, fsops
 from gitmesh.cli.main import cli
 from gitmesh.core.model.condition import Reason, Severity
+from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
 from gitmesh.core.model.transfer import TransferPhase as Phase
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.fsops import RootDir
@@ -196,6 +197,14 @@ def test_data_set_aside_in_a_mount_point_can_be_purged(site: Site) -> None:
         site.deploy()
         site.assert_runs_on(OLD, DISK)
         assert not site.path(OLD, kept[1:]).exists() and not site.path(OLD).exists()
+
+
+def test_request_log_stays_on_its_node(site: Site) -> None:
+    (site.path(OLD) / REQUEST_LOG_FOLDER).mkdir()
+    site.move()
+    site.pull(OLD, NEW, OLD, NEW, OLD)
+    site.assert_runs_on(NEW)
+    assert not (site.path(NEW) / REQUEST_LOG_FOLDER).exists()
 
 
 def test_daemon_needs_the_password_and_ends_with_the_transfer(site: Site) -> None:

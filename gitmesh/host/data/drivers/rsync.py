@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh import fsops
+from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
 from gitmesh.host.data.drivers.base import TransferError
 from gitmesh.host.node.programs import last_line, run
 from gitmesh.host.runtimes.postgres_upgrade import NO_LIMIT
@@ -25,7 +26,7 @@ PORTS = range(874, 884)
 """The daemon's ports. They are privileged, so that no user of the source node can pose as the daemon."""
 GROUP_PORTS = range(PORTS[0], 974)
 """All transfers of a group serve at once, so they cannot wait for one of `PORTS` to become free."""
-NOT_DATA = ("lost+found", ".gitmesh.staging-*", ".gitmesh.replaced-*")
+NOT_DATA = ("lost+found", ".gitmesh.staging-*", ".gitmesh.replaced-*", REQUEST_LOG_FOLDER)
 """Patterns for the entries at the top of a directory that stay on their disk."""
 _OPTIONS = (
     *("--archive", "--hard-links", "--acls", "--xattrs", "--sparse", "--numeric-ids", "--force"),
