@@ -104,7 +104,7 @@ EVERYDAY = {
     "add": "Deploy a service, or list the available ones.",
     "status": "Show the mesh's health, problems and suggested fixes.",
     "list": "List services with their state, URL and version.",
-    "logs": "Show a service's logs.",
+    "logs": "Show a service's logs or requests.",
     "exec": "Open a shell or database client, or run a command.",
     "set": "Set or remove a service's configuration value.",
     "hand": "Supply a secret, such as a password or API key.",

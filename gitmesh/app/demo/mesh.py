@@ -15,8 +15,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.remote.access import DEMO_MARKER
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.repo.git.transport import FORMATS, environment
 from gitmesh.repo.yaml.edit import drop, put
 
@@ -70,6 +72,7 @@ class DemoMesh(Struct, frozen=True):
         shutil.copytree(_MODULES, self.clone / "modules", ignore=without_bytecode, dirs_exist_ok=True)
         self._set_yaml("mesh.yaml", ["origin"], self.origin)
         self._set_yaml("mesh.yaml", ["mailbox"], self.origin)
+        self._set_yaml("mesh.yaml", [REQUEST_LOG], True)
         # A node checks its proxy's certificates on this address.
         self._set_yaml("nodes/delphi.yaml", ["address"], "127.0.0.1")
         for name in NODES:
@@ -95,6 +98,7 @@ class DemoMesh(Struct, frozen=True):
         _git(self.folder, "init", "-q", "--bare", "-b", "main", "origin.git")
         _git(self.clone, "init", "-q", "-b", "main")
         _git(self.clone, "remote", "add", "origin", self.origin)
+        (self.clone / DEMO_MARKER).touch()
 
     def enrol_nodes(self) -> None:
         """Generate the trust root on delphi, and each node's keys in its own directory."""

@@ -29,15 +29,26 @@ if TYPE_CHECKING:
 
 HERE = "."
 """The host name that means this machine."""
+DEMO_MARKER = ".git/gitmesh-demo"
+"""A file in the clone of `gitmesh demo`, whose nodes are folders beside that clone."""
 _PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
 """Host names from node files that are safe for ssh, which passes jump hosts to a shell."""
 
 
 class Route(Struct, frozen=True):
-    """An SSH destination, which may be `HERE`, and an optional jump host."""
+    """An SSH destination, which may be `HERE`, and an optional jump host.
+
+    For a node of the demo, which no SSH command may contact, `demo` is the demo's folder.
+    """
 
     host: str
     jump: str = ""
+    demo: str = ""
+
+    @property
+    def demo_root(self) -> Path | None:
+        """Return the root directory of a demo node's files."""
+        return Path(self.demo, "nodes", self.host) if self.demo else None
 
     def ssh(self, *options: str) -> list[str]:
         """Return the ssh arguments that precede the remote command."""
@@ -126,6 +137,8 @@ def route_in(checkout: Checkout | None, node: str) -> Route:
     """Return the default SSH route to a node, using a clone that is already loaded."""
     if node == this_node(Path("/")):
         return Route(HERE)
+    if checkout and (checkout.folder / DEMO_MARKER).is_file():
+        return Route(node, demo=str(checkout.folder.resolve().parent))
     if checkout is None or node not in checkout.mesh.nodes:
         return Route(node)
     target = checkout.mesh.nodes[node]

@@ -7,12 +7,14 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from tempfile import TemporaryFile
 from typing import IO
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import HERE, Route, missing_ssh_errors
 from gitmesh.app.remote.shared_login import sharing_options
+from gitmesh.core.model.format_versions import can_read
 
 KEY_ONLY = (
     *("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no"),
@@ -182,6 +184,19 @@ def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None =
     return code
 
 
+def require_release(route: Route, release: str, feature: str) -> None:
+    """Raise `CommandError` if the node reports an older gitmesh than the `release` that has `feature`."""
+    with suppress(SshError):
+        done = run_as_root(route, ["gitmesh", "--version"], options=NO_PROMPTS)
+        installed = re.search(r"^gitmesh ([0-9][\w.]*)", done.stdout.decode(errors="replace"), re.MULTILINE)
+        if installed and not can_read(installed[1], release):
+            problem = f"{route.host} runs gitmesh {installed[1]}, which lacks {feature}"
+            raise CommandError(problem, "gitmesh upgrade")
+
+
 def _command(route: Route, words: Sequence[str], options: Sequence[str], *, sudo: str) -> list[str]:
+    if route.demo:
+        problem, reason = "this command needs a real server", f"{route.host} is only a folder of the demo"
+        raise UnreachableError(problem, reason, "gitmesh start DOMAIN root@ADDRESS")
     as_root = ["sh", "-c", _AS_ROOT.format(sudo=sudo), "sh", *words]
     return as_root if route.host == HERE else [*route.ssh(*options, *_KEEPALIVE), shlex.join(as_root)]

@@ -1,26 +1,35 @@
-"""`gitmesh logs`: show the journal of an assignment's containers and jobs."""
+"""`gitmesh logs`: show the journal of an assignment's containers and jobs, or its requests."""
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError
-from gitmesh.app.remote.access import Target
+from gitmesh.app.errors import UsageError
+from gitmesh.app.remote.access import HERE, Target
+from gitmesh.app.remote.ssh import require_release, run_remote
+from gitmesh.app.services.demo_logs import select_demo_lines
 from gitmesh.app.services.inspect import service_journal_matches
-from gitmesh.cli.forwarding import forward_if_remote
+from gitmesh.app.services.journal import format_entry, plain_command, select_entries
+from gitmesh.app.services.log_query import LogQuery, build_query, compile_pattern, missing_journal_errors
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.requests import request_json, request_line
+from gitmesh.core.model.format_versions import V0_5
+from gitmesh.report.safe import safe
 
-_DEFAULT_LINES = 100
+_STATUS = re.compile(r"[1-5]([0-9][0-9]|xx)")
+_ERRORS = ("4xx", "5xx")
 
 
-@click.command(epilog="Example: gitmesh logs gitea --since 10m --follow")
+@click.command(epilog="Example: gitmesh logs gitea --requests --errors --since 10m --follow")
 @assignment_options
 @click.option("--follow", "-f", is_flag=True, help="Keep printing new log entries.")
 @click.option(
@@ -28,7 +37,27 @@ _DEFAULT_LINES = 100
     metavar="TIME",
     help="Show entries since TIME, such as 10m, 2h, 12:30 or 2027-01-31. Default: the last 100 lines.",
 )
-@click.option("--tail", "-n", type=click.IntRange(0), metavar="N", help="Show only the last N entries.")
+@click.option("--until", metavar="TIME", help="Show entries until TIME.")
+@click.option(
+    "--grep",
+    metavar="PATTERN",
+    help="Show entries that match this regular expression. A lowercase PATTERN ignores case.",
+)
+@click.option(
+    "--tail", "-n", type=click.IntRange(0), metavar="N", help="Show only the last N matching entries."
+)
+@click.option("--requests", is_flag=True, help="Show the HTTP requests that Caddy received for the service.")
+@click.option("--errors", is_flag=True, help="Show only requests with a status of 400 or more.")
+@click.option(
+    "--status",
+    "statuses",
+    metavar="CODE",
+    multiple=True,
+    help="Show only requests with this status, such as 502 or 5xx. Repeatable.",
+)
+@click.option(
+    "--probes", is_flag=True, help="Also show the successful requests with which alerts test a site."
+)
 @format_option
 def logs(
     name: str,
@@ -39,39 +68,104 @@ def logs(
     root: Path,
     follow: bool,
     since: str | None,
+    until: str | None,
+    grep: str | None,
     tail: int | None,
+    requests: bool,
+    errors: bool,
+    statuses: tuple[str, ...],
+    probes: bool,
     form: str,
 ) -> None:
-    """Show a service's logs.
+    """Show a service's logs or requests.
 
     Reads the systemd journal for NAME, a module or assignment. From another machine, connects to the node
     with your SSH login. Times are in the node's time zone. JSON output uses the journal's format, with one
     entry per line.
+
+    With --requests, reads the request log on Caddy's node instead. `gitmesh logs caddy --requests` shows the
+    requests of all services.
     """
-    target = Target.of(name, on, root, repo, credentials)
-    given = (container and f"--container={container}", since and f"--since={since}", "--follow" * follow)
-    forward_if_remote(target, "logs", *given, None if tail is None else f"--tail={tail}", f"--format={form}")
-    matches = service_journal_matches(root, target.name, container)
-    output = "--output=json" if form == "json" else "--no-hostname"
-    try:
-        start = _start_option(matches, since, tail)
-        command = ["journalctl", "--no-pager", start, output, *["--follow"] * follow, *matches]
-        sys.exit(subprocess.run(command, check=False).returncode)
-    except FileNotFoundError:
-        raise CommandError(
-            "this machine has no systemd journal, so gitmesh runs no services on it", "gitmesh doctor"
-        ) from None
+    with report_errors_as(form if requests else "text"):
+        pattern = None if grep is None else compile_pattern(grep)
+        statuses = _selected_statuses(statuses, errors=errors)
+        if not requests and (statuses or probes):
+            raise UsageError("--errors, --status and --probes select requests", "gitmesh logs … --requests")
+        if requests and container:
+            raise UsageError("--requests cannot be combined with --container")
+        if follow and until is not None:
+            raise UsageError("--follow cannot be combined with --until")
+        if requests:
+            from gitmesh.app.services.requests import locate_edge
+
+        target = (locate_edge if requests else Target.of)(name, on, root, repo, credentials)
+        if target.route.host != HERE and not target.route.demo:
+            options = [
+                *_valued(container=container or None, since=since or None),
+                "--follow" * follow,
+                *_valued(tail=tail),
+            ]
+            newer = [*_valued(until=until, grep=grep), "--requests" * requests, "--probes" * probes]
+            newer += (f"--status={each}" for each in statuses)
+            sys.exit(_forward(target, [*options, f"--format={form}"], newer))
+        query = build_query(since, until, pattern, tail, follow)
+        if requests:
+            _show_requests(
+                target.route.demo_root or root, target.name, query, statuses, probes=probes, form=form
+            )
+        elif target.route.demo:
+            lines = select_demo_lines(Path(target.route.demo), target.name, query)
+            _print((json.dumps({"MESSAGE": each}) if form == "json" else safe(each) for each in lines), form)
+        else:
+            _show_journal(service_journal_matches(root, target.name, container), query, form)
 
 
-def _start_option(matches: Sequence[str], since: str | None, tail: int | None) -> str:
-    """Return the journalctl option that selects the first entry to show."""
-    if since is None:
-        return f"--lines={_DEFAULT_LINES if tail is None else tail}"
-    ago = re.fullmatch(r"(\d+ ?[a-z]+ ?)+", since) and not since.endswith("ago")
-    from_time = f"--since={'-' if ago else ''}{since}"
-    if tail is None:
-        return from_time
-    # Given both limits, some versions of journalctl show the oldest entries. Pass only the stricter one.
-    count = ["journalctl", "--quiet", "--output=json", from_time, f"--lines={tail}", *matches]
-    counted = subprocess.run(count, capture_output=True, check=False)
-    return f"--lines={tail}" if len(counted.stdout.splitlines()) == tail else from_time
+def _selected_statuses(given: Sequence[str], *, errors: bool) -> tuple[str, ...]:
+    if errors and given:
+        raise UsageError("--errors cannot be combined with --status")
+    for each in given:
+        if not _STATUS.fullmatch(each.lower()):
+            raise UsageError(
+                f"--status: `{safe(each)}` is not a status\npass a code or class, such as 502 or 5xx"
+            )
+    return _ERRORS if errors else tuple(each.lower() for each in given)
+
+
+def _valued(**values: str | int | None) -> list[str]:
+    return [f"--{name}={value}" for name, value in values.items() if value is not None]
+
+
+def _forward(target: Target, options: Sequence[str], newer: Sequence[str]) -> int:
+    """Run the command on the target's node, and return its exit code. 0.5.0 added the options `newer`."""
+    code = run_remote(target.route, ["logs", *filter(None, (*options, *newer)), "--", target.name])
+    if code == UsageError.exit_code and any(newer):
+        require_release(target.route, V0_5, "--requests, --until and --grep")
+    return code
+
+
+def _show_journal(matches: Sequence[str], query: LogQuery, form: str) -> None:
+    if command := plain_command(matches, query, as_json=form == "json"):
+        with missing_journal_errors():
+            sys.exit(subprocess.run(command, check=False).returncode)
+    entries = select_entries(matches, query)
+    _print((json.dumps(each) if form == "json" else format_entry(each) for each in entries), form)
+
+
+def _show_requests(
+    root: Path, name: str, query: LogQuery, statuses: Sequence[str], *, probes: bool, form: str
+) -> None:
+    from gitmesh.app.services.requests import RequestFilter, select_requests
+
+    found = select_requests(root, name, query, RequestFilter(statuses, probes))
+    _print(
+        (request_json(each, route) if form == "json" else request_line(each) for each, route in found), form
+    )
+
+
+def _print(lines: Iterable[str], form: str) -> None:
+    is_empty = True
+    for line in lines:
+        is_empty = False
+        click.echo(line)
+    if is_empty and form == "text":
+        click.echo("no entries", err=True)

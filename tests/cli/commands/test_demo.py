@@ -68,6 +68,15 @@ def test_demo_ends_healthy_with_the_installed_servers(
     assigned = {name for node in status["nodes"] for name in node["assignments"]}
     assert assigned == {CADDY, POSTGRES, GUESTBOOK, "gitmesh-vault@delphi"}.difference(missing)
 
+    monkeypatch.chdir(folder / "mesh")
+    assert "POST /" in CliRunner().invoke(cli, ["logs", "guestbook", "--grep", "post", "-n", "1"]).stdout
+    if CADDY not in missing:
+        logged = CliRunner().invoke(cli, ["logs", "guestbook", "--requests", "-n", "1", "--format=json"])
+        assert json.loads(logged.stdout)["route"] == f"{GUESTBOOK}.web"
+    for command in ("show", "restart", "exec"):
+        refused = CliRunner().invoke(cli, [command, "guestbook"])
+        assert (refused.exit_code, "gitmesh start" in refused.stderr) == (1, True)
+
 
 @pytest.mark.real
 def test_broken_server_fails_with_its_log(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

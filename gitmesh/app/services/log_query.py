@@ -1,0 +1,78 @@
+"""The times, pattern and count that select log entries."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.report.safe import safe
+
+DEFAULT_COUNT = 100
+_DURATION = re.compile(r"(\d+ ?[a-z]+ ?)+")
+_UNIX_TIME = re.compile(r"UNIX seconds: @([\d.]+)")
+
+
+class LogQuery(Struct, frozen=True):
+    """`since` and `until` are Unix times. `count` keeps the last matching entries, and None keeps all."""
+
+    since: float | None = None
+    until: float | None = None
+    pattern: re.Pattern[str] | None = None
+    count: int | None = DEFAULT_COUNT
+    follow: bool = False
+
+    def matches(self, text: str) -> bool:
+        return self.pattern is None or self.pattern.search(text) is not None
+
+
+def build_query(
+    since: str | None, until: str | None, pattern: re.Pattern[str] | None, tail: int | None, follow: bool
+) -> LogQuery:
+    """Return the query for the options of `logs`, in this machine's time zone. Raises `CommandError`."""
+    start = None if since is None else _parse_time("--since", since)
+    end = None if until is None else _parse_time("--until", until)
+    if start is not None and end is not None and start > end:
+        raise UsageError("--since is later than --until", "gitmesh logs … --since 2h --until 1h")
+    count = DEFAULT_COUNT if tail is None and since is None else tail
+    return LogQuery(start, end, pattern, count, follow)
+
+
+def compile_pattern(text: str) -> re.Pattern[str]:
+    """Compile --grep's pattern, which ignores case unless it has a capital. Raises `UsageError`."""
+    try:
+        return re.compile(text, re.IGNORECASE if text == text.lower() else 0)
+    except (re.error, OverflowError) as error:
+        raise UsageError(
+            f"--grep: invalid regular expression: {safe(str(error))}\n"
+            "to search for a character such as ( or *, put a backslash before it"
+        ) from None
+
+
+@contextmanager
+def missing_journal_errors() -> Iterator[None]:
+    """Convert the `FileNotFoundError` for a program of systemd into a `CommandError`."""
+    try:
+        yield
+    except FileNotFoundError:
+        raise CommandError(
+            "this machine has no systemd journal, so gitmesh runs no services on it", "gitmesh doctor"
+        ) from None
+
+
+def _parse_time(option: str, text: str) -> float:
+    """Return the Unix time for journalctl's syntax, or for a duration before now."""
+    is_duration = _DURATION.fullmatch(text) and not text.endswith("ago")
+    command = ["systemd-analyze", "timestamp", "--", f"-{text}" if is_duration else text]
+    with missing_journal_errors():
+        done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode or not (found := _UNIX_TIME.search(done.stdout)):
+        raise UsageError(
+            f"{option}: `{safe(text)}` is not a time\n"
+            "pass a duration such as 10m or 2h, or a time such as 12:30, yesterday or '2027-01-31 12:30'"
+        )
+    return float(found[1])
