@@ -108,9 +108,7 @@ def _read_approval(blob: bytes) -> PastApproval | None:
     except VerificationError:
         return None
     match payload:
-        case {"seq": int(seq), "issued": int(issued), "source": {"commit": str(commit)}} if _COMMIT.fullmatch(
-            commit
-        ):
-            return PastApproval(seq, commit, issued)
+        case {"seq": int(seq), "issued": int(issued), "source": {"commit": str(commit)}}:
+            return PastApproval(seq, commit, issued) if _COMMIT.fullmatch(commit) else None
         case _:
             return None

@@ -174,9 +174,8 @@ class SiteRenderer:
     def history_of(self, id_: str) -> list[HistoryEntry]:
         """Return the service's entries, including those from the nodes that it has left."""
         named = self._history[module_of(id_)]
-        return [each for each in named if each.service == id_ or each.service not in self.services][
-            :MAX_HISTORY
-        ]
+        own = [each for each in named if each.service == id_ or each.service not in self.services]
+        return own[:MAX_HISTORY]
 
     def argument_for(self, id_: str) -> str:
         """Return the shortest name that selects the service in a command."""
