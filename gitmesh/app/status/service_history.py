@@ -6,6 +6,7 @@ rollback, this verifies no signatures.
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -25,6 +26,8 @@ from gitmesh.report.history import CommitSummary, HistoryEntry, HistoryEvent
 
 _MAX_COMMITS = 20
 """The commits that one entry lists."""
+_IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
+"""The files in which the bundled registry's clean-up receives the images of all other services."""
 _Outline = TypeVar("_Outline", bound=Struct)
 
 
@@ -41,10 +44,18 @@ class _ServiceConfig(Struct):
 
     containers: dict[str, dict[str, Any]] = field(default_factory=dict)
     directories: dict[str, _DirectoryPlace] = field(default_factory=dict)
-    jobs: Any = None
+    jobs: dict[str, dict[str, Any]] = field(default_factory=dict)
     connects: Any = None
     outbound: Any = None
     stopped: bool = False
+
+    def __post_init__(self) -> None:
+        """Drop the files that describe other services. msgspec turns a TypeError into a decoding error."""
+        for spec in (*self.containers.values(), *(job.get("spec") for job in self.jobs.values())):
+            if isinstance(spec, dict):
+                files, consumer_folders = spec.get("files", {}), spec.get("folders", ())
+                own = (path for path in files if posixpath.dirname(path) not in consumer_folders)
+                spec["files"] = {path: files[path] for path in own if path not in _IMAGE_LISTS}
 
 
 class _SecretVersion(Struct):

@@ -18,6 +18,7 @@ from tests.cli.mesh_setup import gitmesh
 from tests.cli.test_json_schemas import validated_json
 from tests.host.pull.test_rollback import GreetingRuntime, create_runtime
 from tests.report.web.conftest import snapshot_of
+from tests.template import bundled_module
 from tests.world import DATABASE, DAY, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -186,6 +187,63 @@ def test_authors_are_those_who_edited_the_service(world):
     assert columns(entry["commits"], "author", "subject") == [("Ada\u202e", "Try \x1b[2Jv2")]
     text = gitmesh("history", "--repo", world.mesh).stdout
     assert "Grace" in text and "Ada" in text and text.replace("\n", "").isprintable()
+
+
+def test_a_squash_merge_is_one_commit(world):
+    write_version(world, 1)
+    deploy(world)
+    git(world.mesh, "switch", "-qc", "topic")
+    for number in (2, 3):
+        write_version(world, number)
+        commit_as(world, "Ada", f"Try v{number}")
+    git(world.mesh, "switch", "-q", "main")
+    git(world.mesh, "merge", "--squash", "topic")
+    commit_as(world, "Grace", "Release web v3 (#7)")
+    world.write("NOTES.md", "deployed together\n")
+    deployed = deploy(world)
+    newest, first = history(world, "web")
+    assert (newest["commit"], newest["version"], first["version"]) == (deployed, "v3", "v1")
+    assert columns(newest["commits"], "author", "subject") == [("Grace", "Release web v3 (#7)")]
+
+
+def test_staging_and_previews_have_their_own_history(world):
+    def pin(number):
+        return f"images: {{web: 'v{number}@sha256:{str(number) * 64}'}}\n"
+
+    write_version(world, 1)
+    world.write("assignments/athens/stage.yaml", "module: web\nenvironment: staging\n")
+    deploy(world)
+    world.write("assignments/athens/stage.yaml", "module: web\nenvironment: staging\n" + pin(2))
+    preview = "disposable: {of: stage, expires: '2027-01-16T12:00:00Z'}\n"
+    world.write("assignments/athens/stage-pr-1.yaml", preview + pin(3))
+    deploy(world)
+    deploy(world, "preview stage 1 --close")
+    expected = {
+        "web": [("added", "v1")],
+        "stage": [("changed", "v2"), ("added", "v1")],
+        "stage-pr-1": [("removed", ""), ("added", "v3")],
+    }
+    assert {name: columns(history(world, name), "event", "version") for name in expected} == expected
+
+
+def test_consumers_and_releases_add_no_entries_to_their_providers(world):
+    def write_web(number, requires=""):
+        image = f"registry.example.org/web:v{number}@sha256:{str(number) * 64}"
+        container = f"containers: {{web: {{image: '{image}', publish: [http]}}}}\n"
+        port = "http: {host: port, listens: 8000}"
+        world.write("modules/web/module.yaml", f"module: web\nrequires: {{{port}, {requires}}}\n{container}")
+
+    for path, blob in (bundled_module("registry") | bundled_module("prometheus")).items():
+        world.write(path, blob.decode())
+    world.write("assignments/sparta/registry.yaml", "values: {web.name: registry.example.org}\n")
+    world.write("assignments/athens/prometheus.yaml", "")
+    write_web(1)
+    deploy(world)
+    write_web(2, "metrics: {module: scrape, address: '${http:address}'}")
+    deploy(world)
+    deploy(world, "set prometheus alertmanagers=[alerts.example.org:9093]")
+    changed = [each["service"] for each in history(world) if each["event"] != "added"]
+    assert changed == ["prometheus@athens", "web@athens"]
 
 
 def test_incomplete_clones_list_what_they_have(world, tmp_path):
