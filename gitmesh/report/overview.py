@@ -25,6 +25,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.report import status as by_node
 from gitmesh.report.backups import backup_summary
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node, without_node
+from gitmesh.report.health_warnings import health_warnings
 from gitmesh.report.hint import Hint
 from gitmesh.report.missing_data import lacks_data
 from gitmesh.report.newer_images import image_notes
@@ -352,6 +353,9 @@ def render(
     for warning in status.warnings:
         if warning not in status.redundant_warnings:
             notes += _labelled("warning", warning, screen)
+    for each in health_warnings(status):
+        notes += _labelled("warning", each.text, screen)
+        notes.append(f"{_INDENT}try: {safe(hint_with_ssh(each.hint, ssh))}")
     for note in image_notes(status):
         notes += _labelled("note", note, screen)
     details = list(screen.wrap(_deploy_line(overview), indent=2))
@@ -445,6 +449,10 @@ def as_json(overview: Overview) -> Json:
         "approved": status.approved,
         "taken": accepted,
         "running": running,
+        "health-warnings": [
+            {"key": each.key, "node": each.node, "text": each.text, "command": str(each.hint)}
+            for each in health_warnings(status)
+        ],
         "causes": [
             {
                 **_condition_json(each.condition),

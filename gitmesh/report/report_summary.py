@@ -76,6 +76,7 @@ def read_report(
         notes=notes,
         backups=report.backups or BackupReport(),
         capacity=report.capacity,
+        warnings=report.warnings or (),
         images=report.images or (),
         outcomes={id_: each for id_, each in (report.outcomes or {}).items() if node_of(id_) == report.node},
         transfers={id_: each.phase for id_, each in (report.transfers or {}).items()},

@@ -14,6 +14,7 @@ from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.node_warning import NodeWarning
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferPhase
@@ -99,6 +100,7 @@ class NodeStatus(Struct, frozen=True):
     leaving: Sequence[str] = ()
     """The assignments that the node still has, although the deployment removed or moved them."""
     capacity: Capacity | None = None
+    warnings: Sequence[NodeWarning] = ()
     images: Sequence[ImageFinding] = ()
     transfers: Mapping[str, TransferPhase] = field(default_factory=dict)
     outcomes: Mapping[str, Sequence[ConfigOutcome]] = field(default_factory=dict)

@@ -14,6 +14,7 @@ from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.frozen_text import parse_purged, purged_message
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
+from gitmesh.core.model.node_warning import NodeWarning
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.trust.envelope import DocumentKind
@@ -486,6 +487,7 @@ class Report(Struct, frozen=True):
     transfers: Mapping[str, TransferProgress] | None = None
     backups: BackupReport | None = None
     capacity: Capacity | None = None
+    warnings: tuple[NodeWarning, ...] | None = None
     images: tuple[ImageFinding, ...] | None = None
     blocked: tuple[BlockedConnection, ...] | None = None
     outcomes: Mapping[AssignmentId, tuple[ConfigOutcome, ...]] | None = None

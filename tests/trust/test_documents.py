@@ -16,6 +16,7 @@ from gitmesh.core.model import record
 from gitmesh.core.model.codec import DecodeError, encode_document
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.node_warning import NodeWarning, WarningKind
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
@@ -69,6 +70,7 @@ _REPORT = world.report(
     stands=(AssignmentNote("web@athens", RunState.ROLLED_BACK, NOW, "container web: HTTP 503 at /"),),
     proven=("web",),
     capacity=Capacity("/", SpaceUsage(1, 2), SpaceUsage(3, 4), 50, 2),
+    warnings=(NodeWarning(WarningKind.SUPPLIED_CERTIFICATE, "a.org", "caddy@athens", "web@athens.web", NOW),),
     paused=ReportedPause("new disk", NOW, here=True),
     stale="deploy: expired",
     runs=("app@athens",),

@@ -27,6 +27,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is not accepting deploys; run gitmesh doctor on that node'
+      - alert: GitmeshDiskNearlyFull
+        expr: gitmesh_disk_used_percent > 85
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk at {{ $labels.mount }} on {{ $labels.instance }} is {{ $value }}% full'
+      - alert: GitmeshMemoryLow
+        expr: |
+          100 * (1 - node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes) > 90
+            and on (instance) gitmesh_last_pull_timestamp_seconds
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is low on memory; see gitmesh top'
+      # A node lists a certificate only in the last quarter of its lifetime.
+      - alert: GitmeshCertificateExpiring
+        expr: gitmesh_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: 'The certificate of {{ $labels.name }} expires in {{ $value | humanizeDuration }}; see gitmesh status'
       # A node reports a frequent backup as overdue in less than 12 hours.
       - alert: GitmeshBackupLate
         expr: |

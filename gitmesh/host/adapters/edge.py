@@ -15,7 +15,7 @@ import struct
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -60,8 +60,6 @@ from gitmesh.host.adapters.edge_routes import (
     added_names,
     discard_reload_settings,
     https_port,
-    inline_chain,
-    own_certificate_names,
     route_fingerprints,
     route_owners,
     with_full_duplex,
@@ -96,9 +94,9 @@ class CaddyEdge:
         self._limit = limit
 
     def inventory(self, backend: Backend) -> Inventory:
-        """Return the identities that have a route, with a remark for each certificate to renew."""
+        """Return the identities that have a route, with a remark if requests cannot be logged."""
         config, _ = self._read_config(backend)
-        remarks = [*self._expiry_remarks(backend, config)]
+        remarks = []
         if REQUEST_LOG in backend.options and lacks_request_log(config):
             folder = f"{backend.location}/{REQUEST_LOG_FOLDER}"
             remarks.append(f"Caddy cannot log requests in {folder}; free up disk space, or remove that path")
@@ -253,19 +251,14 @@ class CaddyEdge:
         if FrontProxy.of(backend):
             return  # the proxy has the certificates
         for name in served_names(consumer, "name", "aliases", "redirects"):
-            self._read_certificate(backend, port, name)
+            self.read_certificate(backend, port, name)
 
-    def _expiry_remarks(self, backend: Backend, config: Any) -> Iterator[str]:
-        for name in own_certificate_names(config):
-            with suppress(NotReadyError, RejectedError):  # `confirm` reports these
-                served = self._read_certificate(backend, https_port(config), name)
-                if end := _near_expiry(served):
-                    yield f"the certificate of {name} expires on {end:%Y-%m-%d}; supply a renewed one"
-        chain = inline_chain(config)
-        if chain and (end := _near_expiry(x509.load_pem_x509_certificate(chain.encode()))):
-            yield f"the wildcard certificate expires on {end:%Y-%m-%d}, and its provider has not renewed it"
+    def read_config(self, backend: Backend) -> Any:
+        """Return Caddy's running configuration."""
+        return self._read_config(backend)[0]
 
-    def _read_certificate(self, backend: Backend, port: int, name: str) -> x509.Certificate:
+    def read_certificate(self, backend: Backend, port: int, name: str) -> x509.Certificate:
+        """Return the valid certificate served for `name`. Raises `NotReadyError` and `RejectedError`."""
         port = backend.ports.get(port, port)
 
         def certificate() -> x509.Certificate:
@@ -313,12 +306,6 @@ def _editor(backend: Backend, removed: Collection[str], *, logs_requests: bool) 
         return edited
 
     return edit
-
-
-def _near_expiry(certificate: x509.Certificate) -> datetime | None:
-    """Return the expiry if it is near. Automatic renewals are earlier, with a third of the lifetime left."""
-    start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    return end if end - datetime.now(UTC) < min(timedelta(days=30), (end - start) / 4) else None
 
 
 def _covers_name(certificate: x509.Certificate, name: str) -> bool:

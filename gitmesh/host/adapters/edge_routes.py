@@ -43,12 +43,6 @@ def route_owners(config: Any) -> frozenset[str]:
     return frozenset(filter(None, map(_route_owner, _all_routes(config))))
 
 
-def own_certificate_names(config: Any) -> list[str]:
-    """Return the host names of the routes that have a certificate file."""
-    routes = filter(_certificate_file, _all_routes(config))
-    return sorted({host for each in routes for host in each["match"][0]["host"]})
-
-
 def added_names(config: Any, routes: Routes) -> list[str]:
     """Return the host names of the `routes` whose identities have no route in `config` yet."""
     owners = route_owners(config)

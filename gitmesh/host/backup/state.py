@@ -17,6 +17,7 @@ from msgspec import Struct, field
 from gitmesh.core.model import codec
 from gitmesh.core.model.backup import DAY, BackupProgress, BackupStatus
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.node_warning import BACKUP_LATE_SECONDS
 from gitmesh.core.model.schedule import seconds, zone_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import BACKUP_CACHE, BACKUPS
@@ -137,4 +138,4 @@ def next_backup(schedule: str, after: int) -> int:
 def is_backup_overdue(schedule: str, due: int, now: int) -> bool:
     """Return whether a backup is 12 hours late, or two hours late while the following one is due too."""
     hours_late = (now - due) / 3600
-    return hours_late > 12 or (hours_late > 2 and now > next_backup(schedule, due))
+    return now - due > BACKUP_LATE_SECONDS or (hours_late > 2 and now > next_backup(schedule, due))

@@ -25,6 +25,7 @@ from gitmesh.host.node.home import CACHE, HOME, BusyError, apply_lock
 from gitmesh.host.node.port_probe import PortProbe, ports_unchanged
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.runtime_table import RUNTIMES, detect_runtime, import_entry
+from gitmesh.host.node.warning_state import WarningState
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.git.transport import Access, RepoError, fetch
 
@@ -72,6 +73,7 @@ class Glance(Struct, frozen=True):
     neighbours: tuple[PortProbe, ...] = ()
     disks: tuple[str, ...] = ()
     """Folders on the disks that the node writes to."""
+    warnings: WarningState | None = None
     peers: tuple[str, ...] | None = None
     """The keys of the WireGuard peers that must be connected, or None without WireGuard."""
     hub: Any = None
@@ -87,6 +89,7 @@ class Glance(Struct, frozen=True):
             and self.files == WatchedFiles.capture(root, self.files.folders, self.files.paths)
             and (self.snapshot is None or _containers_unchanged(self.runtime, self.snapshot))
             and not full_disks(root.path, self.disks)
+            and (self.warnings is None or self.warnings.measured(now) == self.warnings)
             and ports_unchanged(self.neighbours)
             and (self.peers is None or _peers_connected(self.peers, now))
             and all(each.is_unchanged(root.path / CACHE) for each in self.remotes)
@@ -114,6 +117,7 @@ def glance(path: Path, now: int) -> PullResult | None:
             idle = PullResult(
                 saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs, previews=saved.previews
             )
+            idle.warnings = saved.warnings
             if saved.hub is None:
                 return idle
             from gitmesh.host.pull.hub_glance import HubSnapshot  # lazy: it loads the cryptography

@@ -144,6 +144,7 @@ def next_glance(
         release=__version__,
         neighbours=surroundings.neighbours,
         disks=surroundings.disks,
+        warnings=result.warnings,
         peers=surroundings.peers,
         hub=codec.encode(hub),
     )

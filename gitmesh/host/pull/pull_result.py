@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from gitmesh.core.model.image_check import ImageFinding
     from gitmesh.core.model.transfer import TransferProgress
     from gitmesh.host.apply.result import ApplyResult
+    from gitmesh.host.node.warning_state import WarningState
     from gitmesh.trust.documents import (
         ApplyFailure,
         AssignmentNote,
@@ -74,6 +75,7 @@ class PullResult(Struct):
     remotes: ReportedRemotes | None = None
     backups: BackupFindings | None = None
     """None if the pull ended before it looked at backups."""
+    warnings: WarningState | None = None
     images: tuple[ImageFinding, ...] = ()
 
     def add(self, *notes: Notes) -> None:

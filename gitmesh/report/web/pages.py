@@ -24,6 +24,7 @@ from gitmesh.report import plan, what_if
 from gitmesh.report.backups import backups_are_off, backups_of, format_size
 from gitmesh.report.causes import Cause, fold_causes, subject_node
 from gitmesh.report.graph import build_graph
+from gitmesh.report.health_warnings import health_warnings
 from gitmesh.report.hint import Hint
 from gitmesh.report.history import SHORT_COMMIT, HistoryEntry, with_outcomes
 from gitmesh.report.newer_images import image_notes
@@ -106,6 +107,7 @@ class SiteRenderer:
         self.nodes = {each.node: each for each in self.status.nodes}
         self.deploys = {str(each.first): each for each in snapshot.changes}
         self.backups = backups_of(self.status)
+        self.health_warnings = health_warnings(self.status)
         self.targeted, _, self.healthy = map(set, deploy_progress(overview))
         self.requirements = explain_choices(resolution) if resolution else {}
         self.free_text = bool(resolution and resolution.mesh.overview_free_text)

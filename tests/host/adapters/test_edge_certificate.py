@@ -13,8 +13,10 @@ import pytest
 from cryptography import x509
 from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import ConsumerSpec
 from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge_expiry import expiring_certificates
 from tests.apps.wait import wait_until
 from tests.certificates import self_signed
 from tests.host.server_benches import EdgeBench
@@ -181,10 +183,12 @@ def test_caddy_follows_the_certificate(request: pytest.FixtureRequest, lego: Leg
     wait_until(lambda: served() == current, 60)
     assert "PRIVATE KEY" not in bench.server.log
 
-    assert not CaddyEdge().inventory(backend).remarks
+    routes = [ConsumerSpec(route.to, route.as_, "athens", "", route.asks)]
+    assert expiring_certificates("caddy@delphi", backend, routes, None) == []
     (lego.data / "current.pem").write_bytes(self_signed("*.example.org", days=2))
     CaddyEdge().ensure_all(backend, [route])
-    assert CaddyEdge().inventory(backend).remarks
+    (warning,) = expiring_certificates("caddy@delphi", backend, routes, None)
+    assert (warning.kind, warning.subject) == ("provided-certificate", "lego@delphi")
 
     CaddyEdge().ensure_all(without, [route])
     wait_until(lambda: served() == automatic, 60)

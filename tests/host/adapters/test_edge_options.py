@@ -6,17 +6,23 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from http.client import HTTPConnection, HTTPMessage
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import parse_qs
 
 import pytest
 from cryptography import x509
+from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import ConsumerSpec
+from gitmesh.host.adapters import edge_expiry
 from gitmesh.host.adapters.base import Consumer, RejectedError
 from gitmesh.host.adapters.edge import CaddyEdge
+from gitmesh.host.adapters.edge_expiry import expiring_certificates
 from tests.certificates import self_signed
 from tests.host.adapters.test_edge import admin_request
 from tests.host.server_benches import EdgeBench
@@ -239,14 +245,35 @@ def test_own_certificate_serves_a_wildcard_until_its_route_is_removed(edge: Edge
     assert str(file) not in json.dumps(admin_request(edge.bench, "GET", "/config/"))
 
 
-@pytest.mark.parametrize(("days", "remarks"), [(2, 1), (60, 0)])
-def test_own_certificate_is_reported_before_it_expires(edge: Edge, days: int, remarks: int) -> None:
-    file = edge.bench.server.folder / f"{days}.pem"
-    file.write_bytes(self_signed(f"days{days}.example.org", days=days))
+def expiring(edge: Edge, *routes: Consumer, automatic: set[str] | None = None) -> list[tuple[str, str, str]]:
+    specs = [ConsumerSpec(each.to, each.as_, "athens", "", each.asks) for each in routes]
+    found = expiring_certificates("caddy@delphi", edge.bench.backend, specs, automatic)
+    return [(each.kind, each.subject, each.route) for each in found]
+
+
+@pytest.mark.parametrize(("days", "count"), [(2, 1), (60, 0)])
+def test_own_certificate_is_reported_once_before_it_expires(edge: Edge, days: int, count: int) -> None:
+    file, name = edge.bench.server.folder / f"{days}.pem", f"days{days}.example.org"
+    file.write_bytes(self_signed(name, f"www.{name}", days=days))
     file.chmod(0o644)
-    # The alias gets an automatic certificate that lasts only twelve hours.
-    edge.publish(edge.route(f"days{days}", aliases=["app.example.org"], certificate=str(file)))
-    assert len(CaddyEdge().inventory(edge.bench.backend).remarks) == remarks
+    # The first alias gets an automatic certificate that lasts only twelve hours.
+    route = edge.route(f"days{days}", aliases=["app.example.org", f"www.{name}"], certificate=str(file))
+    edge.publish(route)
+    assert expiring(edge, route, automatic=set()) == [("supplied-certificate", name, route.to)] * count
+
+
+def test_automatic_certificate_is_reported_if_its_renewal_is_overdue(edge: Edge, monkeypatch) -> None:
+    route, name = edge.route("late"), "late.example.org"
+    edge.publish(route)
+    assert expiring(edge, route) == []
+    monkeypatch.setattr(
+        edge_expiry, "datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(hours=10))
+    )
+    assert expiring(edge, route) == [("automatic-certificate", name, route.to)]
+    assert expiring(edge, route, automatic={name}) and not expiring(edge, route, automatic=set())
+    assert (
+        expiring_certificates("caddy@delphi", replace(edge.bench.backend, location="/none"), [], None) is None
+    )
 
 
 def test_open_route_is_removed_if_its_protection_cannot_be_applied(edge: Edge) -> None:

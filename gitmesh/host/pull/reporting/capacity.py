@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gitmesh.host.node.disks import mount_of
+from gitmesh.host.node.warning_state import read_memory_kib
 from gitmesh.trust.documents import Capacity, SpaceUsage
 
 
@@ -26,17 +27,9 @@ def measure_capacity(root: Path, folders: Iterable[str]) -> Capacity | None:
         return Capacity(
             mount=fullest,
             disk=disks[fullest],
-            memory=_memory_usage(),
+            memory=SpaceUsage(*(kib >> 10 for kib in read_memory_kib())),
             load_hundredths=round(os.getloadavg()[2] * 100),
             cpus=os.cpu_count() or 1,
         )
     except (OSError, KeyError, ValueError):
         return None  # the report matters more than its figures
-
-
-def _memory_usage() -> SpaceUsage:
-    """Return the memory in use, without the caches that the kernel can free."""
-    rows = map(str.split, Path("/proc/meminfo").read_text().splitlines())
-    kib = {name: int(value) for name, value, *_ in rows}
-    total = kib["MemTotal:"]
-    return SpaceUsage(max(0, total - kib["MemAvailable:"]) >> 10, total >> 10)

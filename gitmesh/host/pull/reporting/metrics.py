@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from gitmesh import __version__, fsops
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.host.node.settings import OFF, Settings
+from gitmesh.host.node.warning_state import WarningState, disk_percents
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
@@ -49,6 +50,7 @@ def write_metrics(path: Path, result: PullResult | None, code: int, now: int) ->
         *_metric_lines(_REPAIRED, "Number of manual changes that pulls repaired.", repaired, "counter"),
         *(() if result is None else _result_metrics(result)),
         *_backup_metrics(result, before),
+        *(_warning_metrics(result.warnings) if result and result.warnings else ()),
     ]
     fsops.write(path, "".join(f"{line}\n" for line in lines).encode(), 0o644)
 
@@ -100,8 +102,22 @@ def _backup_metrics(result: PullResult | None, before: str) -> Iterator[str]:
         ):
             yield from _metric_lines(f"gitmesh_backup_{metric}", about, 0)[:2]
             for name, value in values.items():
-                label = name.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
-                yield f'gitmesh_backup_{metric}{{name="{label}"}} {value}'
+                yield f'gitmesh_backup_{metric}{{name="{_escape_label(name)}"}} {value}'
+
+
+def _warning_metrics(state: WarningState) -> Iterator[str]:
+    disks = {mount: round(percent, 2) for mount, percent in disk_percents(state.mounts).items()}
+    expiries = {each.subject or "": each.expires for each in state.certificates}
+    for metric, about, label, values in (
+        ("gitmesh_disk_used_percent", "Share in use of each disk with images or data.", "mount", disks),
+        ("gitmesh_certificate_expiry_timestamp_seconds", "Expiry, if a renewal is due.", "name", expiries),
+    ):
+        yield from _metric_lines(metric, about, 0)[:2] if values else ()
+        yield from (f'{metric}{{{label}="{_escape_label(name)}"}} {value}' for name, value in values.items())
+
+
+def _escape_label(text: str) -> str:
+    return text.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
 
 
 def _metric_lines(

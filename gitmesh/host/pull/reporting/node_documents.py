@@ -16,6 +16,7 @@ from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_5, can_read, re
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.node_warning import NodeWarning
 from gitmesh.core.model.rotation import Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferProgress
@@ -24,6 +25,7 @@ from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
 from gitmesh.host.node.state import APPLIED, FAILED
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.reporting.node_warnings import has_warnings_key
 from gitmesh.host.pull.reporting.summaries import summarise_report
 from gitmesh.trust import parts
 from gitmesh.trust.applied import network_digest
@@ -142,6 +144,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
     failed = any(each.result == FAILED for each in result.outcomes) or any(
         each.reason in (Reason.ROLLED_BACK, Reason.RELEASE_FAILED) for each in result.conditions
     )
+    warnings = result.warnings.warnings if result.warnings and has_warnings_key(newest.deploy.formats) else ()
     return {
         "deploy_seq": newest.deploy.seq,
         "deploy_sha256": newest.deploy_sha256,
@@ -161,6 +164,7 @@ def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result:
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
         "keys": result.keys,
+        **({"warnings": encode(warnings)} if warnings else {}),
         **({"images": encode(result.images)} if result.images else {}),
         **({"transfers": encode(result.transfers)} if result.transfers else {}),
         **({"backups": encode(result.backups.report)} if result.backups and result.backups.report else {}),
@@ -249,6 +253,7 @@ def sign_outgoing(
             transfers={id_: decode(TransferProgress, each) for id_, each in transfers.items()} or None,
             remotes=decode(ReportedRemotes, content["remotes"]) if "remotes" in content else None,
             capacity=capacity,
+            warnings=tuple(decode(NodeWarning, each) for each in content.get("warnings", ())) or None,
             blocked=blocked,
             outcomes=outcomes,
         )

@@ -31,6 +31,7 @@ from gitmesh.host.pull.reporting import conditions, to_format1
 from gitmesh.host.pull.reporting.conditions import PullFinding
 from gitmesh.host.pull.reporting.git_disk import maintain_git_reserve
 from gitmesh.host.pull.reporting.node_documents import last_reported, outgoing_documents
+from gitmesh.host.pull.reporting.node_warnings import add_warnings
 from gitmesh.host.pull.reporting.send import Sender
 from gitmesh.host.pull.reporting.summaries import change_counts
 from gitmesh.host.pull.reporting.surroundings import Surroundings, check_surroundings, disk_full
@@ -81,6 +82,9 @@ def report(
         result.previews = tuple(
             id_ for id_, each in current.declaration.assignments.items() if each.disposable
         )
+    provision = ProvisionResult() if work is None else work.provided.provision
+    if bundle := verified.newest or current:
+        add_warnings(node, result, bundle, provision)
     result.backups = backups
     result.remarks += backups.remarks
     result.remarks += map(purged_message, backups.purged)
@@ -92,7 +96,6 @@ def report(
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
     if seen := verified.newest or (current if misled or is_disk_full else None):
-        provision = ProvisionResult() if work is None else work.provided.provision
         contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
         if is_disk_full or not _push(Sender(node, seen), contents, result, surroundings):
             Sender(node, seen).report_from_memory(contents)
