@@ -35,6 +35,7 @@ COMMANDS = {
         "history": "gitmesh.cli.commands.history:history",
         "overview": "gitmesh.cli.commands.overview:overview",
         "logs": "gitmesh.cli.commands.logs:logs",
+        "top": "gitmesh.cli.commands.top:top",
         "show": "gitmesh.cli.commands.show:show",
         "explain": "gitmesh.cli.commands.explain:explain",
         "graph": "gitmesh.cli.commands.graph:graph",
@@ -141,6 +142,7 @@ KEEP_PRIVATE = frozenset(
         "reveal",
         "add",
         "show",
+        "top",
         "exec",
         "restart",
         "backup",
@@ -177,6 +179,7 @@ HINTS: dict[str, Sequence[tuple[str, str]]] = {
     "secret": _SECRETS,
     "secrets": _SECRETS,
     "shell": [("to open a shell in a container", "gitmesh exec NAME")],
+    "stats": [("to show CPU, memory and database connections", "gitmesh top")],
     "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
     "unpause": [("to end a pause", "gitmesh resume NAME")],
     "update": [

@@ -53,6 +53,14 @@ def test_reveal_show_logs_and_restart_work_remotely(house: LabMesh) -> None:
     assert "drift" not in house.sh("gitmesh status")
 
 
+def test_top_measures_both_nodes_without_a_memory_controller(house: LabMesh) -> None:
+    delphi, sparta = json.loads(house.sh("gitmesh top gitea postgres --format json"))["nodes"]
+    containers = [*delphi["containers"], *sparta["containers"]]
+    assert [each["assignment"] for each in containers] == ["gitea@delphi", "postgres@sparta"]
+    assert all(each["memory-bytes"] > 1 << 20 and each["cpu-percent"] >= 0 for each in containers)
+    assert [each["requirement"] for each in sparta["databases"][0]["consumers"]] == ["gitea@delphi.database"]
+
+
 def test_bad_command_missing_image_and_taken_port_are_reported(house: LabMesh) -> None:
     image = house.file("../busybox").read_text()
     serve = "command: [busybox, httpd, -f, -p, '8080'], publish: [http]"

@@ -23,6 +23,8 @@ KEY_ONLY = (
 """SSH options that require a key, because git and later commands cannot prompt for a password."""
 NO_PROMPTS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 """SSH options that also rule out questions about passphrases and host keys."""
+MAX_CONNECTIONS = 8
+"""How many nodes work at once. By default, sshd on a git or jump host drops logins beyond ten at a time."""
 _KEEPALIVE = ("-o", "ServerAliveInterval=30")
 """NAT gateways drop a connection during a long, silent step. A shared login keeps its first options."""
 

@@ -14,7 +14,7 @@ from threading import Event, Lock
 from time import monotonic
 
 from gitmesh.app.remote.access import route_in
-from gitmesh.app.remote.ssh import NO_PROMPTS, SshError, check_login, root_command
+from gitmesh.app.remote.ssh import MAX_CONNECTIONS, NO_PROMPTS, SshError, check_login, root_command
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.controller_job import CONTROLLER_UNITS
 from gitmesh.host.node.enrolment import SERVICE, START_PULL
@@ -28,8 +28,6 @@ START_NEW_PULL = (
 """`START_PULL` joins a running pull, which may have fetched too early. This script lets it end first."""
 START_REPORTING_PULL = f"touch /{REPORT_REQUEST} 2>/dev/null; {START_NEW_PULL}"
 """The pull also reports blocked connections, which otherwise wait for the hourly report."""
-MAX_CONNECTIONS = 8
-"""How many nodes work at once. By default, sshd on a git or jump host drops logins beyond ten at a time."""
 
 
 class Waker:

@@ -113,6 +113,7 @@ def test_demo_runs_from_refusals_to_a_working_login(
         _check_loopback_only(mesh, port)
         _check_secret_permissions(mesh)
         _check_idempotence(mesh)
+        recorded.printed.append(_check_top(mesh))
         recorded.printed += [output, *_processes()]
     _check_no_leaks(recorded)
 
@@ -131,6 +132,13 @@ def _check_loopback_only(mesh: DemoMesh, port: int) -> None:
     [server] = saved["apps"]["http"]["servers"].values()
     assert server["routes"]
     assert server["listen"] == [f"127.0.0.1:{port}"]
+
+
+def _check_top(mesh: DemoMesh) -> str:
+    done = CliRunner().invoke(cli, ["top", "guestbook", "--repo", str(mesh.clone), "--format", "json"])
+    [server] = [each for node in json.loads(done.stdout)["nodes"] for each in node["databases"]]
+    assert [each["requirement"] for each in server["consumers"]] == [f"{GUESTBOOK}.database"]
+    return done.output
 
 
 def _check_secret_permissions(mesh: DemoMesh) -> None:

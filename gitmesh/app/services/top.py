@@ -1,0 +1,188 @@
+"""Choose the nodes that `gitmesh top` needs, and measure them concurrently."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from functools import cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.names import select_ids
+from gitmesh.app.remote import access
+from gitmesh.app.remote.ssh import MAX_CONNECTIONS, NO_PROMPTS, gitmesh_words, run_as_root
+from gitmesh.core.model.ids import assignment_of, module_of, node_of
+from gitmesh.core.model.live_usage import NodeUsage, UsageFailure
+from gitmesh.core.model.mesh import PRODUCTION
+from gitmesh.report.top import known_names, only_about
+
+if TYPE_CHECKING:
+    from gitmesh.app.status.mesh_status import PublishedMesh
+    from gitmesh.app.workspace.checkout import Checkout
+
+_TIMEOUT_SECONDS = 40
+_PAUSE_SECONDS = 2
+_NOT_FOUND = 127
+"""The shell's exit code for a missing program."""
+_DATABASE_ADAPTERS = ("postgres", "mariadb")
+_KIND = "deployed node or service"
+
+
+class TopOutput(Struct, frozen=True):
+    """The part of a node's JSON output that is read. Keys of later releases are ignored."""
+
+    nodes: tuple[NodeUsage]
+
+
+class TopQuery(Struct, frozen=True):
+    """A function that measures each node, and the `names` to show, or none for everything."""
+
+    readers: Mapping[str, Callable[[], NodeUsage]]
+    names: Collection[str] = ()
+    is_checked: bool = True
+    """False without a deployment, when only the node's answer shows whether the names exist."""
+
+    def read(self) -> list[NodeUsage]:
+        """Measure all nodes once. Raises `UsageError` for an unknown name."""
+        with _thread_pool() as pool:
+            return self._select(list(pool.map(self._read_node, self.readers)))
+
+    def follow(self) -> Iterator[list[NodeUsage]]:
+        """Yield the latest figures every few seconds, forever. A slow node does not delay the others."""
+        latest: dict[str, NodeUsage] = {}
+        pending: dict[str, Future[NodeUsage]] = {}
+        with _thread_pool() as pool:
+            while True:
+                pending |= {
+                    node: pool.submit(self._read_node, node) for node in self.readers if node not in pending
+                }
+                wait(pending.values(), _PAUSE_SECONDS + 1)
+                for node in [node for node, future in pending.items() if future.done()]:
+                    latest[node] = pending.pop(node).result()
+                waiting = UsageFailure("no answer yet")
+                yield self._select(
+                    [latest.get(each, NodeUsage(each, error=waiting)) for each in self.readers]
+                )
+                time.sleep(_PAUSE_SECONDS)
+
+    def _read_node(self, node: str) -> NodeUsage:
+        try:
+            return self.readers[node]()
+        except CommandError as error:
+            return NodeUsage(node, error=UsageFailure(error.message, error.command))
+
+    def _select(self, nodes: list[NodeUsage]) -> list[NodeUsage]:
+        if not self.is_checked and not any(each.error for each in nodes):
+            for name in self.names:
+                select_ids(name, known_names(nodes), _KIND, fix="gitmesh top")
+        return only_about(nodes, self.names) if self.names else nodes
+
+
+@contextmanager
+def _thread_pool() -> Iterator[ThreadPoolExecutor]:
+    pool = ThreadPoolExecutor(MAX_CONNECTIONS)
+    try:
+        yield pool
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C also ends the running ssh commands
+
+
+def top_query(
+    names: Sequence[str], on: str | None, root: Path, repo: Path | None, credentials: Path | None
+) -> TopQuery:
+    """Return the query for these nodes, modules, assignments and environments. Raises `CommandError`.
+
+    With `on`, or on a node outside a clone, it covers only that machine.
+    """
+    if on not in (None, access.HERE):
+        return TopQuery({on: partial(_read_over_ssh, access.Route(on))}, names, is_checked=False)
+    here = access.this_node(root)
+    if on is not None or root != Path("/") or (here and repo is None and not access.in_a_clone()):
+        return TopQuery({here or "this machine": partial(_read_here, root)}, names, is_checked=False)
+    from gitmesh.app.status.mesh_status import fetch_published
+
+    published = fetch_published(repo, credentials)
+    chosen, nodes = _choose_nodes(published, names)
+    route = cache(partial(access.route_in, published.checkout))
+    return TopQuery(
+        {each: partial(_read_deployed, published.checkout, route, each) for each in nodes}, chosen
+    )
+
+
+def _choose_nodes(published: PublishedMesh, names: Sequence[str]) -> tuple[set[str], list[str]]:
+    """Return what `names` select, and the nodes that run those services or their databases."""
+    from gitmesh.trust.documents import NodeState
+
+    slices = filter(None, map(published.slice, sorted(published.nodes())))
+    nodes = [each.node for each in slices if each.state is not NodeState.REVOKED]
+    if not names:
+        return set(), nodes
+    services, chosen = published.record.assignments, set[str]()
+    known = [*nodes, *services]
+    for name in names:
+        members = [id_ for id_, each in services.items() if (each.environment or PRODUCTION) == name]
+        is_environment = members and name not in {*nodes, *map(module_of, services)}
+        chosen.update(members if is_environment else select_ids(name, known, _KIND, fix="gitmesh list"))
+    needed = {node_of(each) or each for each in chosen}
+    for node, outline in published.outlines().items():
+        provisions = (each for spec in outline.assignments.values() for each in spec.provides.values())
+        users = [
+            one.to for each in provisions if each.adapter in _DATABASE_ADAPTERS for one in each.consumers
+        ]
+        if any(assignment_of(each) in chosen or node_of(each) in chosen for each in users):
+            needed.add(node)
+    return chosen, [each for each in nodes if each in needed]
+
+
+def _read_deployed(checkout: Checkout, route_to: Callable[[str], access.Route], node: str) -> NodeUsage:
+    if folder := _demo_folder(checkout, node):
+        return _read_here(folder)
+    route = route_to(node)
+    if route.host == access.HERE and os.geteuid() == 0:
+        return _read_here(Path("/"))
+    usage = _read_over_ssh(route)
+    if usage.node != node and usage.error is None:
+        raise CommandError(f"{route.host} is the node {usage.node}", "gitmesh top --on USER@ADDRESS")
+    return msgspec.structs.replace(usage, node=node)
+
+
+def _demo_folder(checkout: Checkout, node: str) -> Path | None:
+    """Return the node's folder if `gitmesh demo` simulates it. Its address belongs to no server of ours."""
+    demo = checkout.folder.resolve().parent
+    is_demo = checkout.mesh.origin == (demo / "origin.git").as_uri() and (demo / "nodes" / node).is_dir()
+    return demo / "nodes" / node if is_demo else None
+
+
+def _read_here(root: Path) -> NodeUsage:
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.operate.usage import measure_node
+
+    with access.node_errors("top"):
+        return measure_node(read_installation(root), access.local_declaration(root), int(time.time()))
+
+
+def _read_over_ssh(route: access.Route) -> NodeUsage:
+    """Run `top` on another machine. Raises `CommandError`."""
+    words = gitmesh_words(["top", "--format=json"])
+    try:
+        done = run_as_root(route, words, options=NO_PROMPTS, timeout=_TIMEOUT_SECONDS)
+    except subprocess.TimeoutExpired:
+        raise CommandError(f"no answer within {_TIMEOUT_SECONDS} s", route.command_line) from None
+    if done.returncode == UsageError.exit_code:  # the options are valid wherever the command exists
+        raise CommandError("its gitmesh is too old to have `top`", "gitmesh upgrade")
+    if done.returncode == _NOT_FOUND:
+        raise CommandError(f"gitmesh is not installed on {route.host}", "gitmesh top --on USER@ADDRESS")
+    try:
+        # A login script may print something first.
+        return msgspec.json.decode(done.stdout.strip().rpartition(b"\n")[2], type=TopOutput).nodes[0]
+    except msgspec.DecodeError:
+        why = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its output is invalid"
+        raise CommandError(f"`gitmesh top` failed there: {why}", route.command_line) from None
