@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 _TIMEOUT_SECONDS = 40
 _PAUSE_SECONDS = 2
+_WAIT_SECONDS = 5
+"""How long a refresh waits for slow nodes."""
 _NOT_FOUND = 127
 """The shell's exit code for a missing program."""
 _DATABASE_ADAPTERS = ("postgres", "mariadb")
@@ -64,7 +66,7 @@ class TopQuery(Struct, frozen=True):
                 pending |= {
                     node: pool.submit(self._read_node, node) for node in self.readers if node not in pending
                 }
-                wait(pending.values(), _PAUSE_SECONDS + 1)
+                wait(pending.values(), _WAIT_SECONDS)
                 for node in [node for node, future in pending.items() if future.done()]:
                     latest[node] = pending.pop(node).result()
                 waiting = UsageFailure("no answer yet")

@@ -20,7 +20,7 @@ class ProcessEntry(Struct, frozen=True):
 
     parent: int
     ticks: int
-    cgroups: str
+    mount_namespace: str
 
 
 class KernelUsage:
@@ -35,7 +35,7 @@ class KernelUsage:
             return v2 / 1e6
         if (v1 := _number(self._cgroup_file(id_, pid, "cpuacct", "cpuacct.usage"))) is not None:
             return v1 / 1e9
-        return sum(self._processes[each].ticks for each in self._members(id_, pid)) / os.sysconf("SC_CLK_TCK")
+        return sum(self._processes[each].ticks for each in self._members(pid)) / os.sysconf("SC_CLK_TCK")
 
     def memory_bytes(self, id_: str, pid: int) -> tuple[int, int | None]:
         """Return the container's memory, without files that it has not read lately, and its limit."""
@@ -47,7 +47,7 @@ class KernelUsage:
                 cache = _number(self._cgroup_file(id_, pid, controller, "memory.stat"), inactive) or 0
                 limit = _number(self._cgroup_file(id_, pid, controller, maximum))
                 return max(0, used - cache), limit if limit and limit < _NO_LIMIT else None
-        return sum(map(self._process_memory, self._members(id_, pid))), None
+        return sum(map(self._process_memory, self._members(pid))), None
 
     def _cgroup_file(self, id_: str, pid: int, controller: str, name: str) -> str:
         """Return a file of the container's own cgroup, or "". An empty `controller` selects cgroup v2."""
@@ -60,9 +60,14 @@ class KernelUsage:
                 return "".join(_read(self._cgroups / each / own[1] / name) for each in mounts)
         return ""
 
-    def _members(self, id_: str, pid: int) -> Collection[int]:
-        """Return the container's processes. Those of `podman exec` do not descend from the first."""
-        found = {each for each, entry in self._processes.items() if each == pid or id_ in entry.cgroups}
+    def _members(self, pid: int) -> Collection[int]:
+        """Return the container's processes. Those of `podman exec` share only namespaces with the first."""
+        own = _mount_namespace(self._proc / str(pid))
+        is_separate = own not in ("", _mount_namespace(self._proc / "self"))
+        found = {pid} & self._processes.keys()
+        found |= {
+            each for each, entry in self._processes.items() if is_separate and entry.mount_namespace == own
+        }
         while children := {each for each, entry in self._processes.items() if entry.parent in found} - found:
             found |= children
         return found
@@ -74,7 +79,7 @@ class KernelUsage:
             # The fields follow the program's name, which may contain anything. See proc_pid_stat(5).
             if fields := _read(folder / "stat").rpartition(")")[2].split():
                 ticks = sum(map(int, fields[11:15]))
-                found[int(folder.name)] = ProcessEntry(int(fields[1]), ticks, _read(folder / "cgroup"))
+                found[int(folder.name)] = ProcessEntry(int(fields[1]), ticks, _mount_namespace(folder))
         return found
 
     def _process_memory(self, pid: int) -> int:
@@ -87,6 +92,12 @@ def _read(path: Path) -> str:
     """Return a file's text, or "" if the controller is missing or the process has ended."""
     with suppress(OSError):
         return path.read_text(errors="replace")
+    return ""
+
+
+def _mount_namespace(process: Path) -> str:
+    with suppress(OSError):
+        return str((process / "ns/mnt").readlink())
     return ""
 
 

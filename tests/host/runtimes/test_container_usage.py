@@ -49,11 +49,14 @@ def test_each_layout_of_the_kernel(tmp_path: Path, cgroups: str, files, cpu: int
     tree = {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
     for pid, parent in ((11, 1), (12, 11), (13, 1), (14, 1)):
         tree[f"proc/{pid}/stat"] = f"{pid} (a) 9 b) S {parent} {'0 ' * 9}{TICKS} 0 {TICKS} 0 20"
-        tree[f"proc/{pid}/cgroup"] = cgroups if pid in (11, 13) else "0::/other"
+        tree[f"proc/{pid}/cgroup"] = cgroups if pid == 11 else "0::/other"
         tree[f"proc/{pid}/smaps_rollup"] = "Rss:   50 kB\nPss:    1 kB\nPss_Anon: 9 kB\n"
     for name, text in tree.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
+    for process, namespace in ((11, 5), (12, 6), (13, 5), (14, 1), ("self", 1)):
+        (tmp_path / f"proc/{process}/ns").mkdir(parents=True)
+        (tmp_path / f"proc/{process}/ns/mnt").symlink_to(f"mnt:[{namespace}]")
     kernel = KernelUsage(tmp_path)
     assert (kernel.cpu_seconds(ID, 11), kernel.memory_bytes(ID, 11)) == (cpu, memory)
 
