@@ -76,13 +76,15 @@ def read_service_settings(
 
 
 def restart_service(
-    root: Path, name: str, container: str | None, on_start: Callable[[str], None]
+    root: Path, name: str, container: str | None, on_start: Callable[[str], None], *, stop_first: bool = False
 ) -> tuple[str, list[str]]:
     """Restart a service, or one `container`, and return the assignment ID and the restarted containers.
 
     `on_start` receives the ID before the restart. Raises `CommandError` if a container is unhealthy.
     """
+    from gitmesh.app.nodes.this_machine import pull_once
     from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.operate.restart import OldContainerKeptError
     from gitmesh.host.operate.restart import restart as restart_here
 
     with node_errors("restart"):
@@ -90,14 +92,21 @@ def restart_service(
         require_running(declaration, id_)
         names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
         on_start(id_)
-        found = restart_here(
-            read_installation(root),
-            declaration,
-            id_,
-            containers=names,
-            now=int(time.time()),
-            on_wait=announce_lock_wait,
-        )
+        try:
+            found = restart_here(
+                read_installation(root),
+                declaration,
+                id_,
+                containers=names,
+                now=int(time.time()),
+                on_wait=announce_lock_wait,
+                stop_first=(lambda: pull_once(root)) if stop_first else None,
+            )
+        except OldContainerKeptError as error:
+            raise CommandError(
+                f"{error}\nif the old container holds something that the new one needs, such as connections:",
+                f"gitmesh restart {id_} --stop-first  # interrupts the service",
+            ) from None
     unhealthy = [f"container {each}: {health.why}" for each, health in found.items() if not health.works]
     if unhealthy:
         raise CommandError(

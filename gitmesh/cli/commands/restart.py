@@ -7,17 +7,24 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.remote.access import Target
+from gitmesh.app.remote.access import HERE, Target
+from gitmesh.app.remote.ssh import require_release
 from gitmesh.app.services.inspect import restart_service
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
+from gitmesh.core.model.format_versions import V0_5
 
 
 @click.command(epilog="Example: gitmesh restart gitea")
 @assignment_options
+@click.option(
+    "--stop-first",
+    is_flag=True,
+    help="Stop the old containers before their successors start. This interrupts the service.",
+)
 @format_option
 def restart(
     name: str,
@@ -26,19 +33,31 @@ def restart(
     repo: Path | None,
     credentials: Path | None,
     root: Path,
+    stop_first: bool,
     form: str,
 ) -> None:
     """Restart a service and wait until it is healthy.
 
     NAME is a module or assignment. From another machine, connects to the node with your SSH login. Exits with
     1 if the service does not become healthy.
+
+    Use --stop-first if a start-first container's successor cannot start beside it, for example because the
+    old one holds all database connections. It also applies an update or rollback that is waiting, or that
+    failed before it received traffic.
     """
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
-        forward_if_remote(target, "restart", container and f"--container={container}", f"--format={form}")
+        if stop_first and target.route.host != HERE:
+            require_release(target.route, V0_5, "--stop-first")
+        options = (container and f"--container={container}", "--stop-first" * stop_first, f"--format={form}")
+        forward_if_remote(target, "restart", *options)
         with progress_line() as show_progress:
             id_, restarted = restart_service(
-                root, target.name, container, lambda id_: show_progress(f"restarting {id_}")
+                root,
+                target.name,
+                container,
+                lambda id_: show_progress(f"restarting {id_}"),
+                stop_first=stop_first,
             )
     document = {"v": 1, "assignment": id_, "restarted": restarted}
     click.echo(json.dumps(document) if form == "json" else f"restarted {id_}: {', '.join(restarted)}")

@@ -141,7 +141,7 @@ class AssignmentUpdate:
         if not self._before.slots or not self._was_observed:
             return
         with self._replacing() as replacement:
-            outgoing = [] if self.held else self._outgoing_slots(has_failed)
+            outgoing = [] if self.held or self._before.stop_first else self._outgoing_slots(has_failed)
             if outgoing:
                 self.held = self._deferred = True
                 self._updating = not was_rejected
@@ -309,7 +309,11 @@ class AssignmentUpdate:
                 self._runtime.start(self._filled, name)
                 self._unstarted.remove(name)
                 self._started.append(name)
-                if not resumed and self._before.containers.get(name) == self._filled.containers[name].marks:
+                was_requested = resumed or self._before.stop_first
+                if (
+                    not was_requested
+                    and self._before.containers.get(name) == self._filled.containers[name].marks
+                ):
                     self._placement.drifted.append(container_subject(name))
             case other:
                 assert_never(other)

@@ -94,6 +94,8 @@ class AppliedAssignment(Struct, frozen=True):
     """The slot that serves each start-first container. The other fields know it by that name."""
     candidates: Mapping[str, Candidate] = field(default_factory=dict)
     draining: Mapping[str, Drain] = field(default_factory=dict)
+    stop_first: bool = False
+    """Whether an operator asked for the next update to stop the old containers first."""
 
 
 class AppliedState(Struct, frozen=True):

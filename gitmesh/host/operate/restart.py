@@ -15,6 +15,7 @@ from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.apply.due_jobs import due_jobs
 from gitmesh.host.apply.order import container_order
 from gitmesh.host.apply.update import apply
+from gitmesh.host.apply.versions import deploy_number
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.data_lock import is_fenced
@@ -23,11 +24,16 @@ from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.pause import active_pause, pause_assignment, paused_assignments
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.release_ledger import load_ledger
-from gitmesh.host.node.state import AppliedAssignment
+from gitmesh.host.node.state import AppliedAssignment, StateStore
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.slots import declared_name, in_slots
+
+
+class OldContainerKeptError(ContainerError):
+    """A replacement did not become healthy beside the container that it was to replace."""
 
 
 def resume(installation: Installation, declaration: Declaration, id_: str, now: int) -> str:
@@ -51,15 +57,21 @@ def restart(
     containers: Collection[str],
     now: int,
     on_wait: Callable[[str], None],
+    stop_first: Callable[[], PullResult] | None = None,
 ) -> dict[str, Health]:
     """Restart `containers`, and return their health once each is healthy, has failed or timed out.
 
+    With `stop_first`, which runs a pull, no container starts beside its predecessor, and an unfinished update
+    is applied.
     A running pull would treat the restart as drift, so this calls `on_wait` and waits for it. Raises
     `ContainerError` and the errors of `pull`.
     """
     with RootDir(installation.root) as root:
         node = LocalNode.read(installation, root, now)
-        replaced = _restart_start_first(node, declaration, id_, containers, on_wait)
+        if stop_first:
+            replaced = _update_stop_first(node, declaration, id_, containers, on_wait, pull=stop_first)
+        else:
+            replaced = _restart_start_first(node, declaration, id_, containers, on_wait)
         with exclusive_lock(installation.root / HOME, on_wait):
             filled = last_applied(node).get(id_)
             runtime = create_runtime(root, declaration, Values(), installation.runtime)
@@ -89,6 +101,61 @@ def restart(
             time.sleep(1)
 
 
+def _update_stop_first(
+    node: LocalNode,
+    declaration: Declaration,
+    id_: str,
+    containers: Collection[str],
+    on_wait: Callable[[str], None],
+    *,
+    pull: Callable[[], PullResult],
+) -> Collection[str]:
+    """Apply a rejected or pending start-first update in place, and return the recreated `containers`.
+
+    A pull does the work, so the usual checks and the automatic rollback apply, and the next pull finishes it
+    if this command is interrupted.
+    """
+    lock = partial(exclusive_lock, node.root.path / HOME, on_wait)
+    with lock():
+        runtime = create_runtime(node.root, declaration, Values(), node.installed.runtime)
+        if not node.state.slots(id_) or _is_paused(node, id_) or runtime.overruled(id_):
+            return ()
+        if not request_stop_first(node.state, id_, containers):
+            return ()
+    result = pull()
+    with lock():
+        record = node.state.applied().assignments.get(id_)
+        if record is not None and record.stop_first:  # a later release must not inherit the request
+            node.state.save_assignment(id_, replace(record, stop_first=False))
+    if record is None or record.stopped or record.stop_first:
+        raise ContainerError(f"{id_} cannot be updated now; see `gitmesh status {id_}`")
+    for each in result.conditions:
+        if (each.subject, each.reason) == (id_, Reason.ROLLED_BACK):
+            raise ContainerError(f"{id_} {each.message}")
+    return containers
+
+
+def request_stop_first(state: StateStore, id_: str, containers: Collection[str]) -> bool:
+    """Make the next pull retry an unfinished update stop-first, and return whether there is one."""
+    record, histories = state.applied().assignments[id_], state.run_histories()
+    failures = histories[id_].bad if id_ in histories else {}
+    serving = deploy_number(record.bundle)
+    rejected = {digest for digest, each in failures.items() if each.rejected and each.deploy >= serving}
+    if not (rejected or record.candidates or record.stop_first):
+        return False
+    selected = (name for name in record.containers if declared_name(name) in containers)
+    edited = tuple(sorted({*record.edited, *selected}))
+    state.save_assignment(id_, replace(record, edited=edited, stop_first=True))
+    if rejected:
+        remaining = {digest: each for digest, each in failures.items() if digest not in rejected}
+        state.save_run_histories({**histories, id_: replace(histories[id_], bad=remaining)})
+    return True
+
+
+def _is_paused(node: LocalNode, id_: str) -> bool:
+    return id_ in paused_assignments(node.root, node.now) or bool(active_pause(node.root, None, node.now))
+
+
 def _restart_start_first(
     node: LocalNode,
     declaration: Declaration,
@@ -102,7 +169,7 @@ def _restart_start_first(
     """
     if not node.state.slots(id_):
         return ()
-    if id_ in paused_assignments(node.root, node.now) or active_pause(node.root, None, node.now):
+    if _is_paused(node, id_):
         return ()  # an update would undo the operator's edits, and no pull would finish it
     lock = partial(exclusive_lock, node.root.path / HOME)
     new_runtime = partial(create_runtime, node.root, declaration, Values(), node.installed.runtime)
@@ -142,7 +209,7 @@ def _restart_start_first(
     awaits_switch = any(each.since is None for each in after.draining.values())
     if kept or awaits_switch:
         why = "; ".join(result.failed.values()) or result.rejected or "its replacement did not become healthy"
-        raise ContainerError(f"{id_} keeps serving from its old container: {why}")
+        raise OldContainerKeptError(f"{id_} keeps serving from its old container: {why}")
     return old.keys()
 
 

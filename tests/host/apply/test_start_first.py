@@ -385,12 +385,71 @@ def test_rotation_reaches_the_serving_version_after_a_rejection(node: SwitchingN
         assert (node.path / SECRETS / ID / node.runtime.serving / "password").read_text() == "the next one"
 
 
-def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, stop_first=None) -> None:
     local = Mock(root=node.root, state=StateStore(node.root), now=100, applied_ids=lambda: [ID])
     monkeypatch.setattr(restart, "LocalNode", Mock(read=lambda *_: local))
     monkeypatch.setattr(restart, "create_runtime", lambda *_: node.runtime)
     monkeypatch.setattr(restart, "last_applied", lambda _: fill(version(1), VALUES).assignments)
-    restart.restart(Mock(root=node.path), version(1), ID, containers=["web"], now=100, on_wait=print)
+    restart.restart(
+        Mock(root=node.path),
+        version(1),
+        ID,
+        containers=["web"],
+        now=100,
+        on_wait=print,
+        stop_first=stop_first,
+    )
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_stop_first_restart_applies_the_unfinished_update(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, is_rejected: bool
+) -> None:
+    node.runtime.broken_slot = "web_b"
+    node.pull(2, 100)
+    if is_rejected:
+        node.pull(2, 160)
+        assert reasons(node.summary) == [Reason.ROLLED_BACK]
+    steps = []
+
+    def pull() -> Mock:
+        steps.extend(node.pull(2, 170))
+        return Mock(conditions=[each.condition for each in apply_conditions(version(2), node.summary)])
+
+    restart_web(node, monkeypatch, stop_first=pull)
+    assert steps == ["stop web_b"] * (not is_rejected) + [
+        "stop worker",
+        "stop web_a",
+        "start web_a",
+        "start worker",
+    ]
+    assert ID in node.summary.works and reasons(node.summary) == []
+    node.runtime.broken_slot = ""
+    assert node.pull(3, 200)[0] == "start web_b", "the next release is start-first again"
+
+
+def test_broken_release_is_rolled_back_after_a_stop_first_restart(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    node.pull(2, 160)
+    assert restart.request_stop_first(StateStore(node.root), ID, ["web", "worker"])
+    node.pull(2, 170)
+    node.pull(2, 240)
+    assert reasons(node.summary) == [Reason.ROLLED_BACK]
+    assert StateStore(node.root).applied().assignments[ID].bundle == "1-x"
+
+
+def test_stop_first_restart_needs_no_pull_without_an_update(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.runtime.broken_slot = "web_b"
+    monkeypatch.setattr(restart, "time", Mock(time=count(100, 40).__next__, monotonic=lambda: 0))
+    with pytest.raises(restart.OldContainerKeptError):
+        restart_web(node, monkeypatch)
+    node.runtime.take()
+    monkeypatch.setattr(node.runtime, "restart", in_place := Mock(), raising=False)
+    restart_web(node, monkeypatch, stop_first=pytest.fail)
+    assert [each.args[1] for each in in_place.call_args_list] == ["web_a"] and not node.runtime.take()
 
 
 def test_restart_fails_if_traffic_cannot_switch(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -122,8 +122,10 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
 def _rejection_finding(failed: FailingAssignment, lines: tuple[str, ...]) -> PullFinding:
     version = still_on_version(failed.running_tags)
     message = f"failed in deploy {failed.deploy} before it received traffic{version}: {failed.why}"
+    stop_first = f"gitmesh restart {module_of(failed.assignment)} --stop-first"
+    advised = f"{message}; if it only fails beside the old container: {stop_first}"
     return PullFinding(
-        Condition(failed.assignment, Reason.ROLLED_BACK, message, since=failed.since, lines=lines),
+        Condition(failed.assignment, Reason.ROLLED_BACK, advised, since=failed.since, lines=lines),
         ApplyFailure(failed.assignment, f"{message}; to retry: gitmesh pull --retry"),
     )
 

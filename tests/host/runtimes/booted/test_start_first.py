@@ -38,6 +38,13 @@ from gitmesh.host.backup.pause import paused_containers
 with paused_containers(RootDir(pathlib.Path("/")), "hellas.app.", 60):
     os.system("podman ps --all --filter=status=paused --format={{.Names}}")
 """
+_STOP_FIRST = """
+import pathlib
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
+from gitmesh.host.operate.restart import request_stop_first
+assert request_stop_first(StateStore(RootDir(pathlib.Path("/"))), "app@athens", ["web", "sibling"])
+"""
 
 
 @dataclass
@@ -234,10 +241,25 @@ def test_crashing_release_is_rejected(site: Site) -> None:
     site.assert_serves("3")
 
 
+def test_stop_first_applies_a_release_that_cannot_start_beside_the_old_one(site: Site) -> None:
+    alone = f"wget -T 2 -qO- web:8080/up && exit 1; touch /srv/up; exec {' '.join(SERVE)}"
+    site.release("alone", command=("sh", "-c", alone))
+    deadline = time.monotonic() + 120
+    while "rolled-back" not in site.pull():
+        assert time.monotonic() < deadline
+        time.sleep(5)
+    site.assert_serves("3")
+    site.node.run(*PYTHON, "-c", _STOP_FIRST)
+    site.pull()
+    site.assert_serves("alone", within=30)
+    assert not site.pull()
+    assert site.servers() == ["hellas.app.web_a"]
+
+
 def test_command_check_tests_the_candidate_itself(site: Site) -> None:
     site.release("checked", check={"command": ["wget", "-qO-", "web:8080/up"]})
     site.pull()
-    site.assert_serves("3")
+    site.assert_serves("alone")
     site.pass_checks()
     site.pull()
     site.assert_serves("checked")
