@@ -161,12 +161,15 @@ def _provider_ids(mesh: Mesh, contract: str) -> Iterable[str]:
 @_completer
 def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the requirements and parameters whose values an operator sets."""
+    from gitmesh.core.model.connection_limit import limit_settings
+
     for name, each in _typed_module(mesh, ctx).requires.items():
         if each.kind is ProviderKind.OPERATOR:
             yield name
         elif each.contract in mesh.contracts:
             asks = mesh.contracts[each.contract].asks
             yield from (f"{name}.{ask}" for ask, asked in asks.items() if asked.from_operator)
+            yield from (f"{name}.{key}" for key in limit_settings(mesh.contracts[each.contract]))
     yield from ("env.", "limits.memory", "limits.cpus", "limits.nofile", "connects", "outbound")
 
 

@@ -300,6 +300,8 @@ class _CauseGraph:
             yield from self._provider_outages(subject)
         elif reason in _SILENT_BACKEND:
             yield self._find(subject, *_DOWN)
+            if reason is Reason.AWAITS_BACKEND and subject in self._providers:  # as when it is full
+                yield self._find(subject, Reason.PROVIDER_REFUSED)
             yield next(
                 (each for each in self._by_subject.get(subject, ()) if is_admin_rejected(each.message)), None
             )

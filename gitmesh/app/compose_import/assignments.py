@@ -6,7 +6,12 @@ import re
 
 from gitmesh.app.checks.git_hints import with_history
 from gitmesh.app.compose_import.drafting import supplied_secrets
-from gitmesh.app.edits.assignment_draft import AssignmentDraft, pin_current_providers, set_default_names
+from gitmesh.app.edits.assignment_draft import (
+    AssignmentDraft,
+    pin_current_providers,
+    set_connection_limits,
+    set_default_names,
+)
 from gitmesh.app.edits.file_headings import add_assignment_headings
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.checkout import Checkout
@@ -46,6 +51,7 @@ def assign_to_node(
         draft.put_each(key, {name: value for name, value in values.items() if name not in present})
     set_default_names(draft, f"{module}@{node}")
     if existing is None:
+        set_connection_limits(draft, f"{module}@{node}")
         pin_current_providers(draft, f"{module}@{node}")
     elif new := _new_requirements(checkout, draft.checkout, module):
         # A pin that the user removed stays removed.

@@ -14,6 +14,7 @@ from gitmesh.app.edits.assignment_draft import (
     AssignmentDraft,
     draft_edit,
     pin_current_providers,
+    set_connection_limits,
     set_default_names,
 )
 from gitmesh.app.edits.data_notes import earlier_backup_notes
@@ -179,7 +180,7 @@ def default_environment(checkout: Checkout, name: str, node: str) -> str:
 def complete_assignment(
     draft: AssignmentDraft, module: Module, id_: str, prompter: AssignPrompter | None
 ) -> list[str]:
-    """Set default public names, prompt for missing input, pin the providers, and return notes.
+    """Set default public names and limits, prompt for missing input, pin the providers, and return notes.
 
     Raises RefusedError if a provider is ambiguous and there is no `prompter`.
     """
@@ -187,6 +188,7 @@ def complete_assignment(
     _choose_providers(draft, id_, prompter)
     if prompter:
         _ask_values(draft, module, id_, prompter)
+    set_connection_limits(draft, id_)
     pin_current_providers(draft, id_)
     return [
         *named,

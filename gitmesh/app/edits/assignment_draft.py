@@ -11,8 +11,11 @@ from gitmesh.app.edits.save_edits import MeshEdit, edit_errors
 from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, require_module
 from gitmesh.app.workspace.bundled_jobs import gets_host_job_grant
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.data.orphans import orphans_of
+from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.mesh import PRODUCTION, Assignment, Json, Module
 from gitmesh.core.resolve.choose import follows_choose
+from gitmesh.core.resolve.connection_limits import initial_limit, limit_key
 from gitmesh.core.resolve.grants import HOST_JOB
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.yaml.document import read
@@ -169,6 +172,27 @@ def set_default_names(draft: AssignmentDraft, id_: str) -> list[str]:
             draft.put(["values", key], name)
             notes.append(f"the public host name is {name}; to change it: gitmesh set {id_} {key} NAME")
     return notes
+
+
+def set_connection_limits(draft: AssignmentDraft, id_: str) -> None:
+    """Limit the database connections of a new service. One that exists, moves or returns is unchanged."""
+    before = draft.checkout
+    if id_ in before.mesh.assignments or id_ in before.record.assignments:
+        return
+    after = draft.after()
+    added = after.mesh.assignments.get(id_)
+    if added is None or added.module not in after.mesh.modules:
+        return
+    contracts = (
+        after.mesh.contracts.get(e.contract) for e in after.mesh.modules[added.module].requires.values()
+    )
+    if added.moved or orphans_of(before.record.orphans, id_) or not any(map(limit_settings, contracts)):
+        return
+    resolution, _ = after.resolve()
+    for (consumer, _), binding in resolution.bindings.items():
+        limit = initial_limit(resolution.mesh, binding, resolution.formats) if consumer == id_ else 0
+        if limit and limit_key(binding) not in added.values:
+            draft.put(["values", limit_key(binding)], limit)
 
 
 def pin_current_providers(draft: AssignmentDraft, id_: str) -> None:

@@ -8,6 +8,7 @@ from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.save_edits import edit_errors
 from gitmesh.app.workspace.arguments import is_pinnable
 from gitmesh.core.data.requirements import stateful_requirements
+from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
 from gitmesh.core.model.oidc_client import client_settings
@@ -60,7 +61,8 @@ def _value_headings(mesh: Mesh, module: Module) -> dict[str, str]:
         name, _, ask = key.partition(".")
         if ask in OPTIONS and module.requires[name].contract == "route":
             continue  # so many rarely used headings would bury the others
-        if ask in client_settings(mesh.contracts.get(module.requires[name].contract)):
+        contract = mesh.contracts.get(module.requires[name].contract)
+        if ask in client_settings(contract) | limit_settings(contract):
             continue
         handed = is_handed(module.requires[name])
         kind = schema.get("format") or schema.get("type")

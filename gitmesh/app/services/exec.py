@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.log import warn
 from gitmesh.app.names import candidates_hint, matching_ids, select_id
 from gitmesh.app.remote import access
+from gitmesh.core.model.connection_limit import LIMITING_ADAPTERS
 from gitmesh.core.model.declaration import ConsumerSpec, ContainerSpec, Declaration, ProvisionSpec
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.rotation import Phase
 from gitmesh.fsops import RootDir
+from gitmesh.host.adapters.base import Backend
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes.container_exec import NotRunningError
 from gitmesh.host.runtimes.operator_exec import (
@@ -148,8 +151,11 @@ def open_database(root: Path, name: str, arguments: Sequence[str], *, terminal: 
         for container, spec in declaration.assignments[provider].containers.items():
             port = next((each.listens for each in spec.publish if each.port == provision.port), None)
             if port and consumer:
-                login = _read_login(root, provision.adapter or "", port, consumer)
-                with _running(declaration, provider, container) as unit:
+                own, backend = _read_login(root, provider, provision, port, consumer)
+                with (
+                    _running(declaration, provider, container) as unit,
+                    _with_connection(own, backend) as login,
+                ):
                     return run_database_client(unit, spec.reads_as, login, arguments, terminal=terminal)
     raise CommandError(
         f"{provider} does not run the database server in a container that gitmesh can identify\n"
@@ -158,10 +164,34 @@ def open_database(root: Path, name: str, arguments: Sequence[str], *, terminal: 
     )
 
 
-def _read_login(root: Path, adapter: str, port: int, consumer: ConsumerSpec) -> DatabaseLogin:
-    """Decrypt the consumer's password from the documents that this node last accepted."""
+@contextmanager
+def _with_connection(own: DatabaseLogin, backend: Backend | None) -> Iterator[DatabaseLogin]:
+    """Provide the service's `own` login, or a temporary one if the server has no connection left for it."""
+    if backend is None or own.adapter not in LIMITING_ADAPTERS:
+        yield own
+        return
+    from gitmesh.host.adapters.console_logins import SERVER_ERRORS, usable_login
+
+    with ExitStack() as stack:
+        try:
+            login = stack.enter_context(usable_login(backend, own))
+        except SERVER_ERRORS as error:
+            raise CommandError(
+                f"{own.user} gets no connection, and neither does a temporary login: {error}",
+                "gitmesh status",
+            ) from None
+        if login.user != own.user:
+            warn(f"warning: {own.user} gets no connection; using a temporary login with the same rights")
+        yield login
+
+
+def _read_login(
+    root: Path, provider: str, provision: ProvisionSpec, port: int, consumer: ConsumerSpec
+) -> tuple[DatabaseLogin, Backend | None]:
+    """Decrypt the consumer's login and its server's from the documents that this node last accepted."""
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.outbox import load_outbox
+    from gitmesh.host.providers.backends import backend_of
     from gitmesh.host.pull.local_node import LocalNode
     from gitmesh.host.pull.pull_result import Notes
     from gitmesh.host.pull.reporting.node_documents import last_answers
@@ -181,8 +211,11 @@ def _read_login(root: Path, adapter: str, port: int, consumer: ConsumerSpec) -> 
     if value.phase is Phase.ENSURE and value.beside:
         value = value.beside  # the next login may not exist yet
     user = bundle.declaration.secrets[consumer.to].login(value.slot) or consumer.as_
-    database = str(fields.get("db", 0)) if adapter == "redis" else consumer.as_
-    return DatabaseLogin(adapter, port, user, value.value, database)
+    database = str(fields.get("db", 0)) if provision.adapter == "redis" else consumer.as_
+    backend = backend_of(
+        bundle.declaration, provider, provision, applying=bundle.applying, enter=None, root=root
+    )
+    return DatabaseLogin(provision.adapter or "", port, user, value.value, database), backend
 
 
 @contextmanager

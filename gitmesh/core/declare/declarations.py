@@ -84,6 +84,7 @@ from gitmesh.core.resolve.bindings import (
     runtime_fields,
     waits_on_provider,
 )
+from gitmesh.core.resolve.connection_limits import connection_limit
 from gitmesh.core.resolve.connections import extra_destinations
 from gitmesh.core.resolve.fields import FieldReader, as_text
 from gitmesh.core.resolve.issuers import issuer_hosts
@@ -476,6 +477,7 @@ def _build_consumer_spec(
         asks=asks,
         guarded=guards.asked_by(client),
         connects=tuple(sorted(connects)),
+        connections=connection_limit(resolution.mesh, client, resolution.formats),
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves
         },

@@ -299,6 +299,8 @@ class ConsumerSpec(Struct, frozen=True):
     """The ports that this provider may connect to on behalf of the consumer."""
     answer_schemas: Mapping[str, Schema] = field(default_factory=dict)
     """The consumer's `AnswersSpec.fields`; empty if it reads no answer."""
+    connections: int = 0
+    """The connection limit of the consumer's logins, or 0 if the mesh sets none."""
 
 
 class GuardSpec(Struct, frozen=True, order=True):

@@ -73,6 +73,7 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "keys-from": V0_4,
         "stopped": V0_4,
         "values.sso.client-id": V0_4,
+        "values.database.connections": V0_5,
         "connects": V0_4,
         "outbound": V0_4,
         "images": V0_4,

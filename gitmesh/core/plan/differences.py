@@ -20,6 +20,7 @@ from gitmesh.core.plan.compare import differing_keys
 from gitmesh.core.plan.facts import IMAGE_DEFAULT, Fact, assignment_facts, leaf_facts
 from gitmesh.core.plan.requirement_values import format_age, is_plain_value, requirement_facts
 from gitmesh.core.plan.service_sides import ServiceSide, ServiceSides
+from gitmesh.core.resolve.connection_limits import connection_limit, initial_limit, limit_key
 from gitmesh.core.resolve.resolver import Resolution
 
 _MESH_TABLES = ("nodes", "assignments", "modules", "contracts", "values", "overrides")
@@ -40,6 +41,8 @@ _KEYS_IN_FILES = {
 """The keys of the files, for those fields of a mesh, node or assignment that have another name."""
 _FREE_TEXT = ("origin", "mailbox", "notify", "forge.url", "backup.url", "pause.reason")
 """The schemas restrict all other settings of a mesh, node or assignment to names, addresses and paths."""
+
+_UNLIMITED = "unlimited"
 
 
 class Scope(StrEnum):
@@ -73,6 +76,7 @@ def find_differences(
     found: list[Difference] = []
     for each in services:
         found += _service_differences(each)
+        found += _limit_differences(each, old, new)
     found += _compare(Scope.MESH, new.mesh.name, _mesh_facts(old), _mesh_facts(new))
     found += _node_differences(old.mesh, new.mesh, renamed)
     found += _definition_differences(old.mesh, new.mesh)
@@ -120,6 +124,17 @@ def _service_differences(sides: ServiceSides) -> Iterator[Difference]:
         defaults = {*_settings_facts(Assignment("", "", NOWHERE), ())}
         after = [each for each in after if each not in defaults]
     yield from _compare(Scope.SERVICE, sides.id, before, after)
+
+
+def _limit_differences(sides: ServiceSides, old: Resolution, new: Resolution) -> Iterator[Difference]:
+    """Yield the changed connection limits. A new service that could have one also shows that it has none."""
+    for name, binding in sides.new.bindings.items() if sides.new else ():
+        earlier = sides.old.bindings.get(name) if sides.old else None
+        was = connection_limit(old.mesh, earlier, old.formats) if earlier else 0
+        now = connection_limit(new.mesh, binding, new.formats)
+        if was != now or (sides.old is None and initial_limit(new.mesh, binding, new.formats)):
+            values = (str(was or _UNLIMITED) if earlier else None, str(now or _UNLIMITED))
+            yield Difference(Scope.SERVICE, sides.id, limit_key(binding), *values, is_text=False)
 
 
 def _declared_facts(spec: AssignmentSpec) -> Iterator[Fact]:

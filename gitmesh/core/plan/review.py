@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
+from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.container_settings import Setting, settings_of
 from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.image_overrides import module_with_images
@@ -127,7 +128,9 @@ def _safe_operator_values(resolution: Resolution, id_: str) -> Iterator[tuple[st
         name, _, ask = key.partition(".")
         if (binding := resolution.bindings.get((id_, name))) is None:
             continue
-        if is_plain_setting(key, schema, binding):
+        if ask in limit_settings(binding.contract):
+            yield key, str(binding.consumer.values.get(key, "(not set)"))
+        elif is_plain_setting(key, schema, binding):
             yield key, as_text(resolution.reader.field(id_, name, ask or "value")) or "(not set)"
 
 

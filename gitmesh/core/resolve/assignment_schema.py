@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.contract.json_schema import closed_object
 from gitmesh.core.data.requirements import stateful_requirements
+from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.container_settings import KEY_PATTERN
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, ProviderKind, Requirement, Schema
 from gitmesh.core.model.oidc_client import CLIENT_SECRET, client_settings
@@ -94,9 +95,10 @@ def value_schemas(mesh: Mesh, module: Module) -> dict[str, Schema]:
         elif is_handed(requirement):
             schemas[name] = {"type": "string"}
         elif requirement.kind is ProviderKind.MODULE and requirement.contract in mesh.contracts:
-            asks = mesh.contracts[requirement.contract].asks
+            contract = mesh.contracts[requirement.contract]
+            asks = contract.asks
             schemas |= {f"{name}.{ask}": each.schema for ask, each in asks.items() if each.from_operator}
-            for field, schema in client_settings(mesh.contracts[requirement.contract]).items():
+            for field, schema in (client_settings(contract) | limit_settings(contract)).items():
                 schemas[f"{name}.{field}"] = schema
     return schemas
 

@@ -18,6 +18,7 @@ from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
 from gitmesh.core.resolve.bucket_switches import check_bucket_switches
+from gitmesh.core.resolve.connection_limits import check_connection_limits
 from gitmesh.core.resolve.connections import check_connections
 from gitmesh.core.resolve.crossings import check_crossings
 from gitmesh.core.resolve.data_copies import check_borrowed_keys
@@ -273,6 +274,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_issuers,
     check_issuer_access,
     check_own_clients,
+    check_connection_limits,
     check_handed,
     check_secret_requests,
     # Loss of running services or data.

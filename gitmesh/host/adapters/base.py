@@ -25,6 +25,9 @@ REPLACED_DATABASE = re.compile(r"[a-z][a-z0-9_]{0,17}_until_[0-9]{10,}", re.ASCI
 IDENTITY = re.compile(r"[a-z][a-z0-9_]{0,17}", re.ASCII)
 """A consumer's identity (`core.model.identity`), from which all names on a backend derive."""
 
+CONSOLE_SUFFIX = "_operator_console_login"
+"""Follows the identity in the name of a temporary login (`console_logins`). No identity is that long."""
+
 ADMIN_SOCKET = "admin.sock"
 """The backend's socket, in the directory that the provisioner's `at` specifies."""
 
@@ -133,6 +136,16 @@ class Consumer(Struct, frozen=True):
     """
     arrives: bool = False
     """Whether the consumer is new here with moved data. A resource with its name may be someone else's."""
+    connections: int = 0
+    """The declared connection limit of its logins, or 0."""
+    applied_connections: int = 0
+    """The limit that was declared when the consumer was last provisioned here, or 0."""
+
+    def connection_limit(self, current: int) -> int:
+        """Return a login's new limit. A `current` manual one lasts until the declared one changes."""
+        return (
+            self.connections if self.connections != self.applied_connections else current or self.connections
+        )
 
 
 class Credential(Struct, frozen=True):
@@ -287,6 +300,22 @@ class ObservingAdapter(Adapter, Protocol):
 
     def observe(self, backend: Backend) -> Mapping[str, str]:
         """Return, by identity, a fingerprint that changes with the resource, its logins or passwords."""
+        ...
+
+
+class ConnectionUsage(Struct, frozen=True):
+    """A server's open connections by login, without the one that asked, and the most that it accepts."""
+
+    by_login: Mapping[str, int]
+    server_limit: int
+
+
+@runtime_checkable
+class LimitingAdapter(Adapter, Protocol):
+    """An adapter whose `ensure` applies `Consumer.connection_limit`."""
+
+    def connection_usage(self, backend: Backend) -> ConnectionUsage:
+        """Count the connections as the administrator, for whom a full server reserves one."""
         ...
 
 

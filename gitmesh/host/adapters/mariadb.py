@@ -10,15 +10,20 @@ Only password hashes are sent to the server, and they are kept out of its logs (
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Collection
+from contextlib import suppress
 
 from gitmesh.core.data.copy_commands import HALF
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import (
+    CONSOLE_SUFFIX,
     IDENTITY,
     REPLACED_DATABASE,
     Backend,
+    BackendFullError,
     BrokenResourceError,
+    ConnectionUsage,
     Consumer,
     Credential,
     EnsureResult,
@@ -39,6 +44,8 @@ from gitmesh.trust.secret import Secret
 
 _LOCK_TIMEOUT_SECONDS = 5.0
 """A short timeout, so that one consumer's lock does not delay the other consumers."""
+_FULL_RETRY_SECONDS = (0.05, 0.2, 0.5)
+"""A full server reserves one connection, which the last session or a rejected client may still hold."""
 _NO_LIMIT = 2**64 - 1
 _DISABLED_ACCOUNT = "IDENTIFIED VIA mysql_native_password USING 'invalid' ACCOUNT LOCK"
 _NEVER_EXPIRE = "PASSWORD EXPIRE NEVER"
@@ -71,6 +78,13 @@ class MariaDB(ServerAdapter):
             ),
         )
 
+    def connection_usage(self, backend: Backend) -> ConnectionUsage:
+        """Return the open connections by login, and the server's limit."""
+        with self.admin_session(backend) as session:
+            by_login = {str(login): int(count) for login, count in session.run(_CONNECTIONS)}
+            ((server_limit,),) = session.run("SELECT @@max_connections")
+        return ConnectionUsage(by_login, int(server_limit))
+
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create the consumer's database and login. There are no answers: the mesh derives every field.
 
@@ -86,6 +100,7 @@ class MariaDB(ServerAdapter):
                 # Keep the login locked until it has privileges, in case this call is interrupted.
                 session.set_password(f"CREATE USER IF NOT EXISTS {each} {_DISABLED_ACCOUNT}")
                 session.run(f"GRANT ALL PRIVILEGES ON {_grant_target(consumer)} TO {each}")
+            _limit_connections(session, consumer, login, other)
             stored = password_hash(credential.secret)
             session.set_password(
                 f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK {_NEVER_EXPIRE}", stored
@@ -198,7 +213,8 @@ class MariaDB(ServerAdapter):
             for slot in ("a", "b"):
                 login = login_of(consumer, slot)
                 session.run(f"DROP USER IF EXISTS {login}, {login}_being_brought_over")
-            session.run(f"DROP USER IF EXISTS {consumer.as_}_being_brought_over")
+            for suffix in ("_being_brought_over", CONSOLE_SUFFIX):
+                session.run(f"DROP USER IF EXISTS {consumer.as_}{suffix}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it by signing in."""
@@ -224,14 +240,14 @@ class MariaDB(ServerAdapter):
         session.run("FLUSH LOCAL PRIVILEGES")
         try:
             self.admin_session(backend).close()
-        except RejectedError:
+        except (BackendFullError, RejectedError):  # on a full server, `session` has the only connection
             _set_admin_password(session, *admin_credentials("mariadb", backend))
         return session
 
     def admin_session(self, backend: Backend) -> MariadbSession:
         """Return an administrator session without query logs, and disable its password's expiry."""
         login, secret = admin_credentials("mariadb", backend)
-        session = MariadbSession(*server_address("mariadb", backend), login, secret, limit=self._limit)
+        session = self._connect_patiently(backend, login, secret)
         session.run("SET sql_log_off = 1, slow_query_log = 0, old_passwords = 0")
         session.run(f"SET sql_select_limit = {_NO_LIMIT}")
         session.run(f"SET lock_wait_timeout = {max(1, int(min(self._limit, _LOCK_TIMEOUT_SECONDS)))}")
@@ -244,6 +260,14 @@ class MariaDB(ServerAdapter):
             session.run(f"ALTER USER CURRENT_USER() {_NEVER_EXPIRE}")
         return session
 
+    def _connect_patiently(self, backend: Backend, login: str, secret: Secret) -> MariadbSession:
+        address, port = server_address("mariadb", backend)
+        for seconds in _FULL_RETRY_SECONDS:
+            with suppress(BackendFullError):
+                return MariadbSession(address, port, login, secret, limit=self._limit)
+            time.sleep(seconds)
+        return MariadbSession(address, port, login, secret, limit=self._limit)
+
 
 _LOGINS = r"""
 SELECT u.User, COALESCE(JSON_VALUE(u.Priv, '$.account_locked'), '0') IN ('1', 'true'),
@@ -253,6 +277,18 @@ WHERE u.Host = '%'
   AND u.User IN (CONCAT(REPLACE(d.Db, '\_', '_'), '_a'), CONCAT(REPLACE(d.Db, '\_', '_'), '_b'))
 """
 """A query for the managed logins: name, whether locked, and whether it has sessions."""
+
+_CONNECTIONS = """
+SELECT USER, COUNT(*) FROM information_schema.PROCESSLIST
+WHERE ID <> CONNECTION_ID() AND USER IN (SELECT User FROM mysql.global_priv) GROUP BY USER
+"""
+
+_LIMITS = """
+SELECT User, GREATEST(COALESCE(JSON_VALUE(Priv, '$.max_user_connections'), 0) + 0, 0),
+  COALESCE(JSON_VALUE(Priv, '$.account_locked'), '0') IN ('1', 'true')
+FROM mysql.global_priv WHERE Host = '%%' AND User IN (%s, %s)
+"""
+"""A query for two logins: name, connection limit or 0, and whether locked."""
 
 _RESTRICTIONS = (
     "SELECT ssl_type <> '', max_user_connections < 0 FROM mysql.user WHERE User = %s AND Host = '%%'"
@@ -271,6 +307,17 @@ WHERE Variable_name IN ('read_only', 'innodb_read_only', 'tx_read_only') AND Val
   OR Variable_name = 'innodb_force_recovery' AND Value IN ('5', '6')
 """
 """A query for the active settings that prevent writes."""
+
+
+def _limit_connections(session: MariadbSession, consumer: Consumer, login: str, other: str) -> None:
+    """Limit both logins. If `login` is about to succeed `other`, it inherits any manual limit."""
+    rows = session.run(_LIMITS, login, other)
+    current = {str(user): int(limit) for user, limit, _ in rows}
+    locked = {str(user) for user, _, is_locked in rows if is_locked}
+    inherited = current[other] if locked == {login} else 0
+    for user, limit in ((login, inherited or current[login]), (other, current[other])):
+        if (wanted := consumer.connection_limit(limit)) != current[user]:
+            session.run(f"ALTER USER {user} WITH MAX_USER_CONNECTIONS {wanted}")
 
 
 def _public_grant_warnings(session: MariadbSession) -> tuple[str, ...]:

@@ -18,9 +18,11 @@ from gitmesh.core.model.frozen_text import ROLE_COMMENT_PREFIX
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import (
+    CONSOLE_SUFFIX,
     IDENTITY,
     REPLACED_DATABASE,
     Backend,
+    ConnectionUsage,
     Consumer,
     Credential,
     EnsureResult,
@@ -93,6 +95,12 @@ class Postgres(ServerAdapter):
             if session.one("SHOW is_superuser") != "on":
                 return {}
             return {str(name): str(mark) for name, mark in session.run(_FINGERPRINTS)}
+
+    def connection_usage(self, backend: Backend) -> ConnectionUsage:
+        """Return the open connections by login, and the server's limit."""
+        with self.admin_session(backend, "postgres") as session:
+            by_login = {str(login): int(count) for login, count in session.run(_CONNECTIONS)}
+            return ConnectionUsage(by_login, int(session.one("SHOW max_connections")))
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or repair the consumer's roles, database and extensions.
@@ -203,7 +211,7 @@ class Postgres(ServerAdapter):
                 session.run(f"DROP OWNED BY {name}")
         with self.admin_session(backend, "postgres") as session:
             for_loads = f"{consumer.as_}_being_brought_over, {consumer.as_}_dumps_are_trusted"
-            session.run(f"DROP ROLE IF EXISTS {for_loads}, {name}")
+            session.run(f"DROP ROLE IF EXISTS {for_loads}, {consumer.as_}{CONSOLE_SUFFIX}, {name}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it by signing in."""
@@ -249,6 +257,13 @@ WITH role_fact (id, fact) AS (
   UNION ALL SELECT member, m::text FROM pg_auth_members m
   UNION ALL SELECT setrole, s::text FROM pg_db_role_setting s
   UNION ALL SELECT grantee, datname || a::text FROM pg_database, aclexplode(datacl) a
+  UNION ALL SELECT usesysid, 'no free connection' FROM (
+    SELECT usesysid, count(*) AS own, sum(count(*)) OVER () AS total FROM pg_stat_get_activity(NULL)
+    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() GROUP BY usesysid
+  ) used JOIN pg_authid ON oid = usesysid
+  WHERE rolconnlimit BETWEEN 1 AND own OR total >= current_setting('max_connections')::int
+    - current_setting('superuser_reserved_connections')::int
+    - coalesce(current_setting('reserved_connections', true)::int, 0)
 ), named_fact (name, fact, is_database) AS (
   SELECT unnest(ARRAY[rolname::text, substring(rolname FROM '^(.*)_[ab]$')]), fact, false
     FROM role_fact JOIN pg_authid ON oid = id
@@ -260,7 +275,13 @@ FROM named_fact GROUP BY name HAVING bool_or(is_database)
 """
 """A query for a digest of each database's shared catalog entries and those of its owner and logins.
 
-A restart or reload changes every digest, because it can bring new extensions or authentication rules.
+A restart or reload changes every digest, because it can bring new extensions or authentication rules. Running
+out of connections changes the digests of the logins that hold them.
+"""
+
+_CONNECTIONS = """
+SELECT usename, count(*) FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND usename IS NOT NULL AND pid <> pg_backend_pid() GROUP BY usename
 """
 
 _HBA_STATUS = """
@@ -377,14 +398,29 @@ def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secr
         session.run(f"REVOKE {quote_identifier(login)} FROM {quote_identifier(other)}")
         session.run(f"GRANT {quote_identifier(other)} TO {quote_identifier(login)}")
         if other_role.can_login:
-            _copy_settings(session, other, login)
+            copy_settings(session, other, login)
+            if other_role.connections:
+                session.run(f"ALTER ROLE {quote_identifier(login)} CONNECTION LIMIT {other_role.connections}")
+    _limit_connections(session, consumer)
     session.run(f"ALTER ROLE {quote_identifier(login)} LOGIN VALID UNTIL 'infinity'")
     session.run(f"ALTER ROLE {quote_identifier(login)} SET role = {quote_identifier(owner)}")
     set_password(session, login, secret)
     session.run("COMMIT")
 
 
-def _copy_settings(session: PostgresSession, old: str, new: str) -> None:
+def _limit_connections(session: PostgresSession, consumer: Consumer) -> None:
+    """Limit the logins. A limit on the database would also lock out its backups."""
+    if not (consumer.connections or consumer.applied_connections):
+        return
+    for login in (login_of(consumer, "a"), login_of(consumer, "b")):
+        role = _read_role(session, login)
+        if role is not None and _is_login_of(role, consumer.as_):
+            limit = consumer.connection_limit(role.connections)
+            if limit != role.connections:
+                session.run(f"ALTER ROLE {quote_identifier(login)} CONNECTION LIMIT {limit or -1}")
+
+
+def copy_settings(session: PostgresSession, old: str, new: str) -> None:
     """Copy the `ALTER ROLE … SET` settings, such as the search path, from login `old` to `new`.
 
     This writes the catalog, which needs a superuser, because no statement accepts a list in its stored form.
@@ -444,6 +480,8 @@ class _Role(Struct, frozen=True):
     can_login: bool
     default_role: str
     member_of: tuple[str, ...]
+    connections: int
+    """The role's connection limit, or 0 if that is not positive."""
 
 
 def _is_login_of(found: _Role, owner: str) -> bool:
@@ -462,8 +500,8 @@ def _claim_login_hint(login: str, owner: str) -> str:
 def _read_role(session: PostgresSession, name: str) -> _Role | None:
     rows = session.run(
         "SELECT rolsuper OR rolcreaterole OR rolcreatedb OR rolreplication OR rolbypassrls, rolcanlogin,"
-        " (SELECT substr(each, 6) FROM unnest(rolconfig) each WHERE each LIKE 'role=%')"
-        " FROM pg_roles WHERE rolname = :name",
+        " (SELECT substr(each, 6) FROM unnest(rolconfig) each WHERE each LIKE 'role=%'),"
+        " greatest(rolconnlimit, 0) FROM pg_roles WHERE rolname = :name",
         name=name,
     )
     if not rows:
@@ -473,10 +511,9 @@ def _read_role(session: PostgresSession, name: str) -> _Role | None:
         " JOIN pg_roles login ON login.oid = m.member WHERE login.rolname = :name ORDER BY 1",
         name=name,
     )
-    powerful, signs_in, becomes = rows[0]
-    return _Role(
-        bool(powerful), bool(signs_in), str(becomes or ""), tuple(str(row[0]) for row in memberships)
-    )
+    powerful, signs_in, becomes, connections = rows[0]
+    member_of = tuple(str(row[0]) for row in memberships)
+    return _Role(bool(powerful), bool(signs_in), str(becomes or ""), member_of, int(connections))
 
 
 # --- databases -----------------------------------------------------------------------------------------

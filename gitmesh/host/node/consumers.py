@@ -28,6 +28,7 @@ class ServedRequirement(Struct, frozen=True):
     - `closed`, `purged`: whether a removed consumer's logins, and also its data, were deleted.
     - `disposable`: whether it was a preview, which is forgotten after its purge.
     - `answered`: the answer of the module's own program, which uses it to find a renamed resource.
+    - `connections`: the declared connection limit that was applied, or 0.
     """
 
     to: str
@@ -41,6 +42,7 @@ class ServedRequirement(Struct, frozen=True):
     purged: bool = False
     disposable: bool = False
     answered: Mapping[str, Json] = field(default_factory=dict)
+    connections: int = 0
 
     def may_create(self, begun: int, moved: bool) -> bool:
         """Return whether the resource may start empty: new and not `moved` here, or `begun` has risen."""

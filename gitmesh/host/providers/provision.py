@@ -5,8 +5,6 @@ Resources without a credential, such as routes, work the same way. `sign_in` has
 
 from __future__ import annotations
 
-import hashlib
-import json
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
@@ -15,7 +13,6 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh import __version__
-from gitmesh.core.data.copy_commands import COPIED
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import ConsumerSpec, ContainerSpec, Declaration, ProvisionSpec, SecretSpec
 from gitmesh.core.model.dependencies import Dependency
@@ -50,8 +47,6 @@ from gitmesh.host.adapters.base import (
     SessionLimitError,
 )
 from gitmesh.host.fill.holes import SecretValue
-from gitmesh.host.fill.result import assign_command
-from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.consumers import ServedRequirement, resource_key
 from gitmesh.host.providers import observation
 from gitmesh.host.providers.admin_secrets import MAX_ERROR_LENGTH, rotate_admin_secrets
@@ -64,6 +59,9 @@ from gitmesh.host.providers.backends import (
     plain_fields,
     rejection_message,
 )
+from gitmesh.host.providers.full_servers import describe_full_server, describe_reached_limit
+from gitmesh.host.providers.missing_resources import describe_missing_resource
+from gitmesh.host.providers.served_consumers import parameter_mark
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.secret import Secret
@@ -346,12 +344,17 @@ class _Provision(Struct):
     def _mark_unreachable(self, error: Exception) -> None:
         """Skip the backend for the rest of this pull, and record any reason that it gave."""
         self.unreachable = True
-        if isinstance(error, BackendBusyError):
-            self.provided.busy[self.id] = str(error)
         if isinstance(error, BackendFullError):
-            self.provided.failed.append(
-                (self.id, f"{describe_backend(self.spec)} has no free connections: {error}")
-            )
+            self.mark_full(error)
+        elif isinstance(error, BackendBusyError):
+            self.provided.busy[self.id] = str(error)
+
+    def mark_full(self, error: BackendFullError) -> None:
+        """Record once that the backend is full. Its administrator may still be able to set a limit."""
+        if self.id not in self.provided.busy:
+            self.provided.busy[self.id] = str(error)
+            why = describe_full_server(self.adapter, self.backend, self.spec, error)
+            self.provided.failed.append((self.id, why))
 
 
 class _ProvisionedConsumer(Struct, frozen=True):
@@ -380,6 +383,8 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 self.consumer.begun, self.consumer.moved or self.consumer.awaits
             ),
             arrives=(self.consumer.moved or self.consumer.awaits) and not self._stored_record().mark,
+            connections=self.consumer.connections,
+            applied_connections=self._stored_record().connections,
         )
 
     def priority(self) -> tuple[bool, bool]:
@@ -424,6 +429,10 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 self._reconcile(consumer, None, None)
             else:
                 self._rotate(consumer, self.value)
+        except BackendFullError as full:
+            self._keep_last_confirm()
+            self.provision.mark_full(full)
+            self._record_wait()
         except BackendDownError as down:
             self._keep_last_confirm()
             if (
@@ -491,18 +500,15 @@ class _ProvisionedConsumer(Struct, frozen=True):
         known = self._stored_record()
         since, arrives = known.gone or self.now, self.consumer.moved and not known.mark
         self.provision.provided.served[self._resource_key()] = replace(known, gone=since)
-        assignment, _, requirement = self.consumer.to.rpartition(".")
-        how = (
-            f" with gitmesh restore {self.consumer.to} DUMP" if self.provision.spec.adapter in COPIED else ""
-        )
-        fresh_command = assign_command(assignment, f"--fresh {requirement}")
-        fixes = f"restore the data{how}, or start empty: {fresh_command}"
-        if arrives:
-            self._record_failure(
-                f"lacks {resource}, although a commit marks the data as moved there; copy or {fixes}"
-            )
+        to, adapter = self.consumer.to, self.provision.spec.adapter
+        self._record_failure(describe_missing_resource(resource, to, adapter, since, arrives=arrives))
+
+    def _record_reached_limit(self, full: SessionLimitError) -> None:
+        """Record a failure if the mesh sets the limit. A manual limit may be meant to be reached."""
+        if self.consumer.connections:
+            self._record_failure(describe_reached_limit(self.consumer))
         else:
-            self._record_failure(f"has lost {resource} (missing since {format_utc(since)}); {fixes}")
+            self.provision.provided.remarks.append(f"{self.provision.id}: {self.consumer.to}: {full}")
 
     def _stored_record(self) -> ServedRequirement:
         """Return the consumer's stored record, or a blank record."""
@@ -610,7 +616,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         try:
             self.provision.adapter.confirm(self.provision.backend, consumer, credential)
         except SessionLimitError as full:
-            self.provision.provided.remarks.append(f"{self.provision.id}: {consumer.to}: {full}")
+            self._record_reached_limit(full)
         except RejectedError as rejected:
             return str(rejected)
         self.provision.provided.served[self._resource_key()] = self._new_record()
@@ -635,7 +641,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         try:
             self.provision.adapter.confirm(self.provision.backend, consumer, credential)
         except SessionLimitError as full:
-            self.provision.provided.remarks.append(f"{self.provision.id}: {consumer.to}: {full}")
+            self._record_reached_limit(full)
         except BrokenResourceError as amiss:
             problem = problem or amiss
         except RejectedError as rejected:
@@ -697,15 +703,9 @@ class _ProvisionedConsumer(Struct, frozen=True):
 
     def _new_record(self, *also: Json) -> ServedRequirement:
         """Return the record to store. Its mark covers `also` and all parameters except the credential."""
-        asked = [
-            self.provision.spec.adapter,
-            encode(self.provision.spec.options),
-            encode(replace(self.consumer, moved=False, awaits=False, answer_schemas={})),
-            *also,
-        ]
-        text = json.dumps(asked, sort_keys=True)
-        mark = hashlib.sha256(text.encode()).hexdigest()[:16]
+        mark = parameter_mark(self.provision.spec, self.consumer, *also)
         served = ServedRequirement(self.consumer.to, mark, self.secret is not None, begun=self.consumer.begun)
+        served = replace(served, connections=self.consumer.connections)
         # Other adapters find resources by name, and may reassign an answer after the consumer leaves.
         by_answers = isinstance(self.provision.adapter, OpaqueAdapter)
         return replace(served, answered=self._latest_answers()) if by_answers else served

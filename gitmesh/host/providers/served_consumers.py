@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.codec import encode
+from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec
+from gitmesh.core.model.mesh import Json
 from gitmesh.host.adapters import ADAPTERS
 from gitmesh.host.node.consumers import ELSEWHERE, ServedRequirement, resource_key
+
+
+def parameter_mark(provision: ProvisionSpec, consumer: ConsumerSpec, *also: Json) -> str:
+    """Return a fingerprint of `also` and of the parameters with which a consumer is provisioned."""
+    asked = [
+        provision.adapter,
+        encode(provision.options),
+        encode(replace(consumer, moved=False, awaits=False, answer_schemas={})),
+        *also,
+    ]
+    return hashlib.sha256(json.dumps(asked, sort_keys=True).encode()).hexdigest()[:16]
 
 
 def with_new_consumers(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError, SessionLimitError
+from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.host.fill.holes import Filler, UnfilledHoleError, Values
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.providers.login_checks import NoCheckError
@@ -18,7 +18,7 @@ def provider_problem(declaration: Declaration, values: Values, version: FilledAs
             continue
         try:
             sign_in(filler, version.id, check, values.secrets[check.secret], with_extensions=True)
-        except (NoCheckError, SessionLimitError):
+        except NoCheckError:
             continue
         except (BackendDownError, BackendTimeoutError, RejectedError, UnfilledHoleError) as error:
             return f"`{name}` is not ready: {error}"

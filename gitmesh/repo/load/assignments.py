@@ -13,6 +13,7 @@ from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.codec import decode
+from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.container_settings import setting_key
 from gitmesh.core.model.mesh import (
     PRODUCTION,
@@ -322,7 +323,9 @@ def value_keys(module: Module, contracts: Mapping[str, Contract]) -> dict[str, b
             for ask, declared in contract.asks.items() if contract is not None else ():
                 if declared.from_operator:
                     keys[f"{name}.{ask}"] = False
-            keys |= {f"{name}.{field}": False for field in client_settings(contract)}
+            keys |= {
+                f"{name}.{field}": False for field in client_settings(contract) | limit_settings(contract)
+            }
     return keys
 
 

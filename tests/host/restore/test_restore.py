@@ -173,10 +173,12 @@ def test_postgres_distinguishes_unreadable_from_missing_database() -> None:
         it.inside(f"pg_dump {it.name} >backup")
         it.inside("pg_dump postgres >empty")
         as_administrator(it.two.new, f"ALTER DATABASE {it.name} ALLOW_CONNECTIONS false")
+        as_administrator(it.two.new, f"ALTER DATABASE {it.name} CONNECTION LIMIT 9")
         closed = it.two.run("gitmesh restore app backup")
         assert closed.returncode and not it.beside()
         it.inside(re.findall(r"podman exec \S+ (psql .*)", closed.stderr)[0])
         assert "cannot be read" not in assert_succeeded(it.two.run("gitmesh restore app backup"))
+        assert it.ask("SELECT datconnlimit FROM pg_database WHERE datname = current_database()") == [[9]]
 
         as_administrator(it.two.new, f"ALTER DATABASE {it.name} SET session_preload_libraries = gone")
         assert "contains no tables" in it.two.run("gitmesh restore app empty").stderr

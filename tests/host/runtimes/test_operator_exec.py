@@ -12,9 +12,10 @@ import pytest
 from click.testing import CliRunner
 
 from gitmesh.cli.main import cli
+from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.runtimes.operator_exec import CLIENTS, run_in_container
 from tests.cli.mesh_setup import gitmesh
-from tests.host.servers import ADDRESS, ADMIN, mariadb_in, postgres_in, redis_in
+from tests.host.servers import ADDRESS, ADMIN, mariadb_in, postgres_backend, postgres_in, redis_in
 from tests.world import World, git
 
 pytestmark = pytest.mark.real
@@ -101,7 +102,11 @@ def test_database_clients_use_the_login_of_a_moved_service(tmp_path, servers, po
     assert gitmesh("exec", "app.pg", "--db", "--root", world.root("sparta"), "--", *script).exit_code == 1
     assert gitmesh("rotate", "app@delphi.pg").exit_code == 0
     deploy(world)
-    assert query("app.pg", "-Atc", who) != before
+    login = query("app.pg", "-Atc", who).partition("|")[0]
+    assert login != before.partition("|")[0]
+    with Postgres().admin_session(postgres_backend(servers.shared(postgres_in)), "postgres") as session:
+        session.run(f"ALTER ROLE {login} CONNECTION LIMIT 0")
+    assert query("app.pg", "-Atc", "SELECT current_user") == "app_athens"
     assert podman.run("exec", "hellas.postgres.postgres", "ls", "-A", "/dev/shm") == ""
 
 

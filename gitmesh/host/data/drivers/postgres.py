@@ -46,6 +46,7 @@ _DEFAULT_SETTINGS_WARNING = (
     "kept database"
 )
 _SIZE = "SELECT pg_database_size(oid) FROM pg_database WHERE datname = '{}'"
+_CONNECTION_LIMIT = "SELECT datconnlimit FROM pg_database WHERE datname = '{}' AND datconnlimit > 0"
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
 
 
@@ -233,13 +234,16 @@ def _dump_current_settings(restore: Restore) -> PostgresDump | None:
 def _promote_staging_database(restore: Restore, backup_name: str, databases: Collection[str]) -> None:
     """Rename the staging database into place, and any existing database to `backup_name`.
 
-    Only a superuser can connect to the replaced database.
+    Only a superuser can connect to the replaced database. Its connection limit passes to the new one.
     """
     server, name = restore.database.server, restore.database.name
     rename_new = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" RENAME TO "{name}"'
     if name not in databases:
         _query(server, "postgres", rename_new)
         return
+    limit = next(iter(_query(server, "postgres", _CONNECTION_LIMIT.format(name))), None)
+    if limit:
+        _query(server, "postgres", f'ALTER DATABASE "{name}{STAGING_SUFFIX}" CONNECTION LIMIT {limit}')
     try:
         rename_old = f'ALTER DATABASE "{name}" RENAME TO "{backup_name}"'
         closed = f'ALTER DATABASE "{name}" CONNECTION LIMIT 0'
@@ -248,7 +252,7 @@ def _promote_staging_database(restore: Restore, backup_name: str, databases: Col
         )
     except BaseException:
         with suppress(RestoreError):  # otherwise the next pull removes the limit
-            _query(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT -1')
+            _query(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT {limit or -1}')
         raise
 
 

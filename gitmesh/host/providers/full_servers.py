@@ -1,0 +1,77 @@
+"""Explain why a server refuses connections. No message has a count, which would change every report."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from gitmesh.core.model.connection_limit import CONNECTIONS, default_limit
+from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
+from gitmesh.core.model.ids import assignment_of
+from gitmesh.host.adapters.base import (
+    Adapter,
+    Backend,
+    BackendDownError,
+    BackendTimeoutError,
+    LimitingAdapter,
+    RejectedError,
+    parse_login,
+)
+from gitmesh.host.providers.backends import describe_backend
+
+_NEAR_LARGEST = 0.75
+"""Users this close to the largest are named with it, because their order changes from pull to pull."""
+_MAX_NAMED = 3
+
+
+def describe_full_server(adapter: Adapter, backend: Backend, spec: ProvisionSpec, error: Exception) -> str:
+    """Name a full server's largest user and the commands that limit it, if the server can be asked."""
+    problem = f"{describe_backend(spec)} has no free connections"
+    with suppress(BackendDownError, BackendTimeoutError, RejectedError):
+        if isinstance(adapter, LimitingAdapter) and (usage := adapter.connection_usage(backend)).by_login:
+            consumers = {each.as_: each for each in spec.consumers}
+            by_requirement = {each.to: each for each in spec.consumers}
+            largest = _largest_users(usage.by_login, consumers)
+            names = " and ".join(
+                assignment_of(each) if each in by_requirement else f"the unmanaged login {each}"
+                for each in largest
+            )
+            first = next((by_requirement[each] for each in largest if each in by_requirement), None)
+            fix = f"; {_limiting_commands(first, usage.server_limit)}" if first else ""
+            return f"{problem}: {names} {'use' if largest[1:] else 'uses'} the most{fix}"
+    return f"{problem}: {error}"
+
+
+def _largest_users(by_login: Mapping[str, int], consumers: Mapping[str, ConsumerSpec]) -> list[str]:
+    """Return the requirement IDs or unmanaged logins with the most connections, in alphabetical order."""
+    counts: dict[str, int] = {}
+    for name, count in by_login.items():
+        login = parse_login(name)
+        user = consumers[login.as_].to if login and login.as_ in consumers else name
+        counts[user] = counts.get(user, 0) + count
+    least = max(counts.values()) * _NEAR_LARGEST
+    return sorted(user for user, count in counts.items() if count >= least)[:_MAX_NAMED]
+
+
+def _limiting_commands(consumer: ConsumerSpec, server_limit: int) -> str:
+    limit = min(default_limit(server_limit), server_limit // 2)
+    if 0 < consumer.connections <= limit:
+        limit = max(1, consumer.connections // 2)
+    return f"to limit it: {_set_command(consumer, limit)}; {_closing_hint(consumer)}"
+
+
+def describe_reached_limit(consumer: ConsumerSpec) -> str:
+    """Return the provider's complaint about a consumer that holds all the connections that it may."""
+    return (
+        f"refuses further connections because the service has reached its own limit; "
+        f"{_closing_hint(consumer)}; to raise the limit: {_set_command(consumer, 'NUMBER')}"
+    )
+
+
+def _set_command(consumer: ConsumerSpec, limit: int | str) -> str:
+    assignment, _, requirement = consumer.to.partition(".")
+    return f"gitmesh set {assignment} {requirement}.{CONNECTIONS}={limit} --sync"
+
+
+def _closing_hint(consumer: ConsumerSpec) -> str:
+    return f"to close its connections: gitmesh restart {assignment_of(consumer.to)} --stop-first"

@@ -1,0 +1,94 @@
+"""New services get a connection limit, which `set` changes, `check` validates and `plan` shows."""
+
+from pathlib import Path
+
+import pytest
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.core.declare.declarations import build_declarations
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.resolve.connection_limits import connection_limit
+from gitmesh.core.resolve.resolver import resolve
+from tests.cli.mesh_setup import gitmesh
+
+pytestmark = pytest.mark.integration
+KEY = "database.connections"
+
+
+@pytest.fixture(autouse=True)
+def _in_clone(world, monkeypatch):
+    monkeypatch.chdir(world.mesh)
+    world.write("assignments/athens/miniflux.yaml", "values:\n  web.name: feeds.example.org\n")
+
+
+def run(command):
+    done = gitmesh(*command.split())
+    assert done.exit_code == 0, done.output
+
+
+def resolved():
+    return resolve(open_mesh(None).mesh, Record())
+
+
+def limits():
+    resolution = resolved()
+    assert not resolution.refusals
+    server = build_declarations(resolution)["sparta"].assignments["postgres@sparta"]
+    return {
+        each.node: each.connections
+        for each in server.provides["postgres-database"].consumers
+        if each.to.startswith("miniflux@")
+    }
+
+
+def planned(before):
+    differences = plan_mesh(before, resolved()).differences
+    return [(each.subject, each.old, each.new) for each in differences if each.key == KEY]
+
+
+def test_only_a_new_service_gets_a_limit():
+    before = resolved()
+    run("assign miniflux athens")
+    run("assign miniflux delphi --set web.name=news.example.org")
+    assert limits() == {"athens": 0, "delphi": 100}
+    assert planned(before) == [("miniflux@delphi", None, "100")]
+    run(f"set miniflux@delphi {KEY} --unset")
+    assert planned(before) == [("miniflux@delphi", None, "unlimited")]
+
+
+def test_a_limit_changes_only_the_declaration_of_the_server():
+    before = resolved()
+    run(f"set miniflux {KEY}=30")
+    assert limits() == {"athens": 30}
+    assert planned(before) == [("miniflux@athens", "unlimited", "30")]
+    assert build_declarations(before)["athens"] == build_declarations(resolved())["athens"]
+    for command in ("plan", "plan --format markdown", "explain miniflux.database"):
+        run(command)
+
+
+def test_a_preview_has_the_limit_of_its_template_or_the_default(world):
+    preview = "disposable: {of: miniflux, expires: '2040-01-01T00:00:00Z'}\n"
+    world.write("assignments/athens/miniflux-pr-1.yaml", preview)
+    for expected in (100, 30):
+        resolution = resolved()
+        binding = resolution.bindings["miniflux-pr-1@athens", "database"]
+        assert connection_limit(resolution.mesh, binding, resolution.formats) == expected
+        world.edit("assignments/athens/miniflux.yaml", ["values", KEY], 30)
+
+
+def test_invalid_limits_are_refused(world):
+    assert gitmesh("set", "miniflux", f"{KEY}=0").exit_code == 2
+    for value in (0, "many", True):
+        world.edit("assignments/athens/miniflux.yaml", ["values", KEY], value)
+        assert [each.code for each in resolved().refusals] == [Code.VALUE_TYPE]
+
+
+def test_older_formats_have_no_limits(world):
+    world.edit("mesh.yaml", ["gitmesh"], "0.4.0")
+    run("assign miniflux delphi --set web.name=news.example.org")
+    assert KEY not in Path("assignments/delphi/miniflux.yaml").read_text()
+    world.edit("assignments/athens/miniflux.yaml", ["values", KEY], 30)
+    refused = {each.subject: each.code for each in resolved().refusals}
+    assert refused[f"miniflux@athens.{KEY}"] is Code.RELEASE_NEEDED

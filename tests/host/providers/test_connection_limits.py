@@ -1,0 +1,208 @@
+"""Connection limits, full servers and `exec --db` with real PostgreSQL and MariaDB."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.model.backup import dump_login
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.declaration import AssignmentSpec, CheckSpec, ConsumerSpec, ProvisionSpec
+from gitmesh.core.model.rotation import Phase
+from gitmesh.host.adapters.base import CONSOLE_SUFFIX, BackendFullError, SessionLimitError
+from gitmesh.host.adapters.console_logins import usable_login
+from gitmesh.host.adapters.mariadb_session import MariadbSession
+from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.backup.logins import reconcile_dump_logins
+from gitmesh.host.fill.holes import Values
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
+from gitmesh.host.pull.provider_readiness import provider_problem
+from gitmesh.host.pull.reporting.conditions import provision_conditions
+from gitmesh.host.runtimes.operator_exec import DatabaseLogin, client_command
+from tests.host.adapter_benches import PostgresBench, consumer, eventually
+from tests.host.providers.test_provision import ADMIN, DECLARATION, RUNNING, secret, spec, to_vault
+from tests.host.server_benches import MariaDBBench
+
+pytestmark = pytest.mark.real
+(SERVER,) = RUNNING
+SHOP, BLOG = "shop@athens.database", "blog@athens.database"
+
+
+class SharedServer:
+    """A server with the consumers `shop` and `blog`."""
+
+    def __init__(self, request: pytest.FixtureRequest) -> None:
+        self.engine = request.param
+        self.is_postgres = self.engine == "postgres"
+        bench = (PostgresBench if self.is_postgres else MariaDBBench)(request)
+        self.adapter, self.backend = bench.adapter, bench.backend
+        self.shop, self.blog = consumer().as_, consumer().as_
+        self.value = secret(1)
+        self.before = PreviousProvision()
+
+    def pull(self, limit: int = 0) -> ProvisionResult:
+        consumers = (
+            ConsumerSpec(BLOG, self.blog, "athens", "", secret=BLOG),
+            ConsumerSpec(SHOP, self.shop, "athens", "", secret=SHOP, connections=limit),
+        )
+        at = self.backend
+        provision = ProvisionSpec(
+            self.engine, address=at.address, port=at.port, login=at.login, admin=ADMIN, consumers=consumers
+        )
+        self.declaration = replace(
+            DECLARATION,
+            assignments={SERVER: AssignmentSpec("server", provides={"database": provision})},
+            secrets={**DECLARATION.secrets, SHOP: spec(SHOP, self.shop), BLOG: spec(BLOG, self.blog)},
+        )
+        values = {SHOP: self.value, BLOG: secret(2), ADMIN: replace(secret(0), value=at.admin)}
+        done = provide(self.declaration, RUNNING, values, before=self.before, to_vault=to_vault)
+        self.before = PreviousProvision(done.confirms, done.answers, {**self.before.served, **done.served})
+        return done
+
+    def rotate(self, limit: int = 0) -> None:
+        old = self.value
+        new = secret(1, old.version + 1, "b" if old.slot == "a" else "a")
+        for phase, beside in ((Phase.ENSURE, old), (Phase.RETIRE, None), (Phase.CURRENT, None)):
+            self.value = replace(new, phase=phase, beside=beside)
+            assert not self.pull(limit).failed
+
+    @property
+    def login(self) -> DatabaseLogin:
+        user = f"{self.shop}_{self.value.slot}"
+        return DatabaseLogin(self.engine, self.backend.port, user, self.value.value, self.shop)
+
+    def connect(self, login: DatabaseLogin):
+        session = PostgresSession if self.is_postgres else MariadbSession
+        return session(self.backend.address, login.port, login.user, login.password, login.database)
+
+    def administer(self, statement: str):
+        with self.adapter.admin_session(self.backend, *["postgres"] * self.is_postgres) as session:
+            return session.run(statement)
+
+    def limit(self) -> int:
+        if self.is_postgres:
+            query = "SELECT greatest(rolconnlimit, 0) FROM pg_roles WHERE rolname = '{}'"
+        else:
+            query = "SELECT max_user_connections FROM mysql.user WHERE User = '{}'"
+        return self.administer(query.format(self.login.user))[0][0]
+
+    @contextmanager
+    def leak(self, until: type[Exception]) -> Iterator[list]:
+        """Hold connections until the server refuses one with `until`, and provide them."""
+        eventually(lambda: not self.adapter.connection_usage(self.backend).by_login)
+        with ExitStack() as stack:
+            sessions = []
+            with pytest.raises(until):
+                sessions.extend(stack.enter_context(self.connect(self.login)) for _ in range(400))
+            yield sessions
+
+    def release_obstacle(self) -> str:
+        fields = {"host": self.backend.address, "port": str(self.backend.port), "database": self.shop}
+        checks = {"database": CheckSpec(self.engine, SHOP, fields)}
+        version = Mock(id="shop@athens", spec=AssignmentSpec(self.shop, checks=checks))
+        return provider_problem(self.declaration, Values(secrets={SHOP: self.value}), version)
+
+    def console(self, folder: Path, statement: str) -> subprocess.CompletedProcess[str]:
+        with usable_login(self.backend, self.login) as login:
+            (file := folder / "password").write_bytes(login.password.reveal())
+            host = f"--host={self.backend.address}"
+            options = ("-At", "-c") if self.is_postgres else ("-N", "-e")
+            command = [*client_command(login, str(file)), host, *options, statement]
+            return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.fixture(params=["postgres", "mariadb"])
+def server(request: pytest.FixtureRequest) -> SharedServer:
+    made = SharedServer(request)
+    if not made.is_postgres:
+        made.administer("SET GLOBAL max_connections = 20")
+    return made
+
+
+def test_limit_is_set_changed_rotated_and_removed(server: SharedServer) -> None:
+    for limit in (5, 7):
+        assert not server.pull(limit).failed
+        assert server.limit() == limit
+    server.rotate(7)
+    assert server.limit() == 7
+    server.pull()
+    assert server.limit() == 0
+    server.rotate()
+    assert server.limit() == 0
+
+
+@pytest.mark.parametrize("declared", [0, 5])
+def test_manual_limit_survives_rotations(server: SharedServer, declared: int) -> None:
+    server.pull(declared)
+    how = "CONNECTION LIMIT" if server.is_postgres else "WITH MAX_USER_CONNECTIONS"
+    for manual in (9, 8):
+        server.administer(f"ALTER USER {server.login.user} {how} {manual}")
+        server.rotate(declared)
+        assert server.limit() == manual
+
+
+def test_service_at_its_limit_is_named_and_can_be_dumped(server: SharedServer) -> None:
+    server.pull(3)
+    reconcile_dump_logins(server.engine, server.backend, {server.shop: secret(3).value})
+    idle = server.is_postgres and server.adapter.observe(server.backend)
+    with server.leak(SessionLimitError) as sessions:
+        assert len(sessions) == 3
+        done = server.pull(3)
+        assert [subject for subject, _ in done.failed] == [SHOP]
+        assert done.confirms[SHOP].applied and not done.waiting
+        with server.connect(replace(server.login, user=dump_login(server.shop), password=secret(3).value)):
+            pass
+        if idle:  # a node with many consumers tests only those whose fingerprint changes
+            seen = server.adapter.observe(server.backend)
+            assert [name for name in seen if seen[name] != idle[name]] == [server.shop]
+        assert server.release_obstacle()
+        assert not server.pull(6).failed
+        assert not server.release_obstacle()
+
+
+def test_full_server_names_its_largest_user_and_accepts_a_limit(server: SharedServer) -> None:
+    confirms = server.pull().confirms
+    with server.leak(BackendFullError):
+        done = server.pull()
+        ((subject, message),) = done.failed
+        assert subject == SERVER and "blog" not in message
+        assert "gitmesh set shop@athens database.connections=" in message
+        assert done.confirms == confirms
+        found = provision_conditions(server.declaration, done, server.before.served)
+        assert {(each.condition.subject, each.condition.reason) for each in found} == {
+            (SERVER, Reason.PROVIDER_REFUSED),
+            (SERVER, Reason.AWAITS_BACKEND),
+        }
+        server.pull(4)
+        assert server.limit() == 4
+
+
+@pytest.mark.parametrize(("limit", "error"), [(2, SessionLimitError), (0, BackendFullError)])
+def test_console_has_only_the_rights_of_the_service(
+    server: SharedServer, tmp_path: Path, limit: int, error: type[Exception]
+) -> None:
+    server.pull(limit)
+    with server.leak(error) as sessions:
+        forbidden = "SET ROLE NONE; SELECT * FROM pg_authid"
+        if not server.is_postgres:
+            forbidden = f"KILL {sessions[0].run('SELECT CONNECTION_ID()')[0][0]}"
+        done = server.console(tmp_path, "CREATE VIEW seven AS SELECT 7 AS n; SELECT n FROM seven")
+        assert done.stdout.split() == ["CREATE", "VIEW"] * server.is_postgres + ["7"], done.stderr
+        refused = server.console(tmp_path, forbidden).stderr
+        assert ("pg_authid" if server.is_postgres else "ERROR 1095") in refused
+    assert not list(tmp_path.iterdir())
+    eventually(lambda: not server.adapter.connection_usage(server.backend).by_login)
+    assert not server.pull(limit).failed
+    assert server.console(tmp_path, "SELECT n FROM seven").stdout == "7\n"
+    enabled = (
+        "SELECT 1 FROM pg_roles WHERE rolname = '{}'"
+        if server.is_postgres
+        else "SELECT 1 FROM mysql.global_priv WHERE User = '{}' AND NOT JSON_VALUE(Priv, '$.account_locked')"
+    )
+    assert not server.administer(enabled.format(server.shop + CONSOLE_SUFFIX))
