@@ -70,6 +70,13 @@ def sentences(overview: Overview) -> list[str]:
     return [f"{each.condition.severity} {describe_cause(each)}" for each in overview.causes]
 
 
+def test_full_server_is_the_only_cause_of_its_unhealthy_consumers() -> None:
+    full = failed(DATABASE, Reason.PROVIDER_REFUSED)
+    server = [full, Condition(DATABASE, Reason.AWAITS_BACKEND, "is not accepting requests")]
+    overview = build_overview(sparta=server, athens=[failed(each, Reason.UNHEALTHY) for each in APPS])
+    assert [each.condition for each in overview.causes] == [full]
+
+
 def test_failed_sign_in_server_affects_only_protected_routes() -> None:
     uses = [*USES, Use(APPS[0], "web-sign-in", "sso@delphi", sign_in=True)]
     nodes = NODES | {"delphi": (EDGE, VAULT, "sso@delphi")}

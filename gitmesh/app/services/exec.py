@@ -170,7 +170,7 @@ def _with_connection(own: DatabaseLogin, backend: Backend | None) -> Iterator[Da
     if backend is None or own.adapter not in LIMITING_ADAPTERS:
         yield own
         return
-    from gitmesh.host.adapters.console_logins import SERVER_ERRORS, usable_login
+    from gitmesh.host.operate.console_logins import SERVER_ERRORS, usable_login
 
     with ExitStack() as stack:
         try:

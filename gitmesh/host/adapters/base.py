@@ -26,7 +26,7 @@ IDENTITY = re.compile(r"[a-z][a-z0-9_]{0,17}", re.ASCII)
 """A consumer's identity (`core.model.identity`), from which all names on a backend derive."""
 
 CONSOLE_SUFFIX = "_operator_console_login"
-"""Follows the identity in the name of a temporary login (`console_logins`). No identity is that long."""
+"""Follows the identity in the name of a temporary login for `exec --db`. No identity is that long."""
 
 ADMIN_SOCKET = "admin.sock"
 """The backend's socket, in the directory that the provisioner's `at` specifies."""

@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from unittest.mock import Mock
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -16,11 +16,11 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, CheckSpec, ConsumerSpec, ProvisionSpec
 from gitmesh.core.model.rotation import Phase
 from gitmesh.host.adapters.base import CONSOLE_SUFFIX, BackendFullError, SessionLimitError
-from gitmesh.host.adapters.console_logins import usable_login
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.logins import reconcile_dump_logins
 from gitmesh.host.fill.holes import Values
+from gitmesh.host.operate.console_logins import usable_login
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.pull.provider_readiness import provider_problem
 from gitmesh.host.pull.reporting.conditions import provision_conditions
@@ -105,7 +105,7 @@ class SharedServer:
     def release_obstacle(self) -> str:
         fields = {"host": self.backend.address, "port": str(self.backend.port), "database": self.shop}
         checks = {"database": CheckSpec(self.engine, SHOP, fields)}
-        version = Mock(id="shop@athens", spec=AssignmentSpec(self.shop, checks=checks))
+        version = SimpleNamespace(id="shop@athens", spec=AssignmentSpec(self.shop, checks=checks))
         return provider_problem(self.declaration, Values(secrets={SHOP: self.value}), version)
 
     def console(self, folder: Path, statement: str) -> subprocess.CompletedProcess[str]:

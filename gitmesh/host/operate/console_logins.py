@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from secrets import token_hex
 
 from msgspec.structs import replace
 
@@ -27,8 +26,8 @@ from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import MariadbSession, password_hash
 from gitmesh.host.adapters.postgres import Postgres, copy_settings, set_password
 from gitmesh.host.adapters.postgres_session import PostgresSession, quote_identifier
+from gitmesh.host.data.drivers.database import LoadLogin
 from gitmesh.host.runtimes.operator_exec import DatabaseLogin
-from gitmesh.trust.secret import Secret
 
 SERVER_ERRORS = (BackendDownError, BackendTimeoutError, RejectedError)
 _PROBE_SECONDS = 3.0
@@ -41,7 +40,8 @@ def usable_login(backend: Backend, login: DatabaseLogin) -> Iterator[DatabaseLog
     if not _lacks_connection(backend, login):
         yield login
         return
-    console = replace(login, user=login.database + CONSOLE_SUFFIX, password=Secret(token_hex(24)))
+    temporary = LoadLogin(login.database + CONSOLE_SUFFIX)
+    console = replace(login, user=temporary.name, password=temporary.password)
     if login.adapter == "postgres":
         opened = _postgres_console(backend, console, login.user)
     else:
