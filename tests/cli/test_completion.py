@@ -48,11 +48,13 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
             "set gitea@athens ",
             [
                 "connects",
+                "database.connections",
                 "env.",
                 "limits.cpus",
                 "limits.memory",
                 "limits.nofile",
                 "outbound",
+                "spare.connections",
                 "title",
                 "web.name",
                 "workers",

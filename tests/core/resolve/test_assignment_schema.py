@@ -247,6 +247,8 @@ def test_shared_values_have_the_module_s_types_and_no_asks() -> None:
 def test_value_names_match_set_option() -> None:
     mesh = small()
     assert list(value_schemas(mesh, mesh.modules["gitea"])) == [
+        "database.connections",
+        "sure.connections",
         "web.name",
         "relay",
         "workers",

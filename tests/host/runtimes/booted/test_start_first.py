@@ -242,7 +242,7 @@ def test_crashing_release_is_rejected(site: Site) -> None:
 
 
 def test_stop_first_applies_a_release_that_cannot_start_beside_the_old_one(site: Site) -> None:
-    alone = f"wget -T 2 -qO- web:8080/up && exit 1; touch /srv/up; exec {' '.join(SERVE)}"
+    alone = f"timeout 5 wget -qO- {ADDRESS}:{OPEN}/up && exit 1; touch /srv/up; exec {' '.join(SERVE)}"
     site.release("alone", command=("sh", "-c", alone))
     deadline = time.monotonic() + 120
     while "rolled-back" not in site.pull():
