@@ -249,6 +249,7 @@ def test_value_names_match_set_option() -> None:
     assert list(value_schemas(mesh, mesh.modules["gitea"])) == [
         "database.connections",
         "sure.connections",
+        "spare.connections",
         "web.name",
         "relay",
         "workers",

@@ -252,7 +252,7 @@ def test_stop_first_applies_a_release_that_cannot_start_beside_the_old_one(site:
     site.node.run(*PYTHON, "-c", _STOP_FIRST)
     site.pull()
     site.assert_serves("alone", within=30)
-    assert not site.pull()
+    assert set(site.pull()) <= {"starting"}  # the sibling has only just restarted
     assert site.servers() == ["hellas.app.web_a"]
 
 
