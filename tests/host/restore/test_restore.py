@@ -173,17 +173,24 @@ def test_postgres_distinguishes_unreadable_from_missing_database() -> None:
         it.inside(f"pg_dump {it.name} >backup")
         it.inside("pg_dump postgres >empty")
         as_administrator(it.two.new, f"ALTER DATABASE {it.name} ALLOW_CONNECTIONS false")
-        as_administrator(it.two.new, f"ALTER DATABASE {it.name} CONNECTION LIMIT 9")
         closed = it.two.run("gitmesh restore app backup")
         assert closed.returncode and not it.beside()
         it.inside(re.findall(r"podman exec \S+ (psql .*)", closed.stderr)[0])
         assert "cannot be read" not in assert_succeeded(it.two.run("gitmesh restore app backup"))
-        assert it.ask("SELECT datconnlimit FROM pg_database WHERE datname = current_database()") == [[9]]
 
         as_administrator(it.two.new, f"ALTER DATABASE {it.name} SET session_preload_libraries = gone")
         assert "contains no tables" in it.two.run("gitmesh restore app empty").stderr
         output = assert_succeeded(it.two.run("gitmesh restore app backup"))
         assert "previous database cannot be read" in output and "locale and settings" in output
+
+
+def test_postgres_keeps_a_connection_limit_that_is_newer_than_the_dump() -> None:
+    with restore_bench("postgres") as it:
+        it.ask("CREATE TABLE t (n int)")
+        it.inside(f"pg_dump --create {it.name} >backup")
+        as_administrator(it.two.new, f"ALTER DATABASE {it.name} CONNECTION LIMIT 9")
+        assert_succeeded(it.two.run("gitmesh restore app backup"))
+        assert it.ask("SELECT datconnlimit FROM pg_database WHERE datname = current_database()") == [[9]]
 
 
 def test_postgres_rejects_wrong_or_incomplete_dumps() -> None:
