@@ -15,6 +15,7 @@ from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, NoticeTiming
 from gitmesh.report.causes import Cause, preview_of, subject_node
+from gitmesh.report.health_warnings import warnings_in
 from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.safe import safe
 from gitmesh.report.status import MeshStatus
@@ -50,13 +51,14 @@ def status_unavailable(why: str) -> OpenProblems:
 
 
 def problems_in(overview: Overview) -> OpenProblems:
-    """Return the failures and upcoming expiries. Previews and completed revocations need no operator."""
+    """Return the failures, warnings and expiries. Previews and completed revocations need no operator."""
     status = overview.status
     found = {
         f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
         for each in status.expiries
         for stage in each.reached_stages(status.now)
     }
+    found |= warnings_in(status)
     for cause in overview.causes:
         if cause.condition.severity.needs_attention and not is_expected(cause, status):
             key = _problem_key(cause.condition)

@@ -120,12 +120,12 @@ def test_arguments_are_forwarded_intact_over_ssh(
     assert (tmp_path / "said").read_text().splitlines() == [host, *shlex.split(there)]
 
 
-@pytest.mark.parametrize(("probed", "code"), [(0, 7), (2, 1)])
-def test_stop_first_is_forwarded_only_to_a_node_that_knows_it(tmp_path, monkeypatch, probed, code) -> None:
+@pytest.mark.parametrize(("release", "code"), [("0.5.0", 7), ("0.4.0", 1)])
+def test_stop_first_is_forwarded_only_to_a_node_that_knows_it(tmp_path, monkeypatch, release, code) -> None:
     programs = {
         "ssh": 'for last; do :; done; exec sh -c "$last"',
         "sudo": '[ "$1" = -n ] && shift; exec "$@"',
-        "gitmesh": f'case "$*" in *--help) exit {probed};; *--stop-first*) exit 7; esac',
+        "gitmesh": f'case "$*" in --version) echo gitmesh {release};; *--stop-first*) exit 7; esac',
     }
     for name, text in programs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
@@ -133,7 +133,7 @@ def test_stop_first_is_forwarded_only_to_a_node_that_knows_it(tmp_path, monkeypa
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr("gitmesh.app.remote.ssh.sharing_options", lambda _: ())
     done = gitmesh("restart", "gitea", "--stop-first", "--on", "athens")
-    assert done.exit_code == code and ("gitmesh upgrade" in done.stderr) == bool(probed)
+    assert done.exit_code == code and ("gitmesh upgrade" in done.stderr) == (code == 1)
 
 
 def test_wrong_node_names_the_assignment(world: World, monkeypatch) -> None:
