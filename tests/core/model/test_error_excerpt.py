@@ -1,0 +1,92 @@
+"""Quoted output contains the error message. `crashes/` has the recorded output of real programs."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.model.error_excerpt import MAX_LINES, error_excerpt, has_stack_trace
+
+CRASHES = Path(__file__).parent / "crashes"
+CHAINED = """\
+def connect():
+    raise ConnectionRefusedError("no database\\n\\tIs the server running?")
+def start():
+    try:
+        connect()
+    except OSError as error:
+        raise RuntimeError("cannot migrate\\n[SQL: select 1]\\n(see the manual)") from error
+try:
+    start()
+except RuntimeError:
+    {}["SMTP_URL"]
+"""
+GROUP = """\
+import asyncio
+async def fail(n):
+    raise ValueError(f"worker {n}")
+async def main():
+    async with asyncio.TaskGroup() as group:
+        group.create_task(fail(1))
+        group.create_task(fail(2))
+asyncio.run(main())
+"""
+
+
+def recorded(name):
+    return (CRASHES / f"{name}.txt").read_text().splitlines()
+
+
+def assert_quotes(output, *messages):
+    excerpt = error_excerpt(["listening"] * 10 + output)
+    assert len(excerpt) <= MAX_LINES and not has_stack_trace(f" {each}" for each in excerpt)
+    assert [each for each in messages if each not in "\n".join(excerpt)] == [], excerpt
+    return excerpt
+
+
+@pytest.mark.parametrize(
+    ("name", "messages"),
+    [
+        ("node-start", ["Error: missing variable SMTP_URL"]),
+        ("node-module", ["Cannot find module 'expres'"]),
+        ("node-properties", ["Error: the queue is unavailable", "connect ENOENT"]),
+        ("node-migrate", ['relation "nosuch" does not exist']),
+        ("java-causes", ["cannot create bean 5", "Caused by: java.net.ConnectException: Connection refused"]),
+        ("go-fatal", ["fatal error: malformed GOMEMLIMIT"]),
+        ("go-goroutines", ["SIGABRT: abort"]),
+    ],
+)
+def test_recorded_crashes(name, messages):
+    assert_quotes(recorded(name), *messages)
+
+
+def test_the_message_comes_last_because_status_repeats_the_last_line():
+    assert error_excerpt(recorded("node-start"))[-1] == "Error: missing variable SMTP_URL"
+    panic = "panic: assignment to entry in nil map"
+    assert assert_quotes([panic, *recorded("go-goroutines")[2:] * 10, "exit status 2"])[-1] == panic
+
+
+@pytest.mark.parametrize(
+    ("program", "messages"),
+    [
+        (
+            CHAINED,
+            ["ConnectionRefusedError: no database", "RuntimeError: cannot migrate", "KeyError: 'SMTP_URL'"],
+        ),
+        (GROUP, ["ValueError: worker 1", "ValueError: worker 2"]),
+        ("def broken(:\n", ["SyntaxError"]),
+    ],
+    ids=["chained", "group", "syntax"],
+)
+def test_python(program, messages, tmp_path):
+    (tmp_path / "app.py").write_text(program)
+    done = subprocess.run([sys.executable, "-I", tmp_path / "app.py"], capture_output=True, text=True)
+    assert messages[-1] in assert_quotes(done.stderr.splitlines(), *messages)[-1]
+
+
+def test_a_handled_error_does_not_replace_the_last_lines():
+    requests = [f"GET /{number}" for number in range(40)]
+    assert error_excerpt([*recorded("node-start"), *requests]) == tuple(requests[-MAX_LINES:])
+    assert error_excerpt([*recorded("java-causes"), "no space left"])[-1] == "no space left"
+    assert error_excerpt(["npm error Missing script", "", " }"]) == ("npm error Missing script", "}")
