@@ -15,6 +15,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.node_warning import NodeWarning
+from gitmesh.core.model.restarts import Ending, RestartTally
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferPhase
@@ -104,6 +105,8 @@ class NodeStatus(Struct, frozen=True):
     images: Sequence[ImageFinding] = ()
     transfers: Mapping[str, TransferPhase] = field(default_factory=dict)
     outcomes: Mapping[str, Sequence[ConfigOutcome]] = field(default_factory=dict)
+    restarts: Mapping[str, Mapping[str, RestartTally]] = field(default_factory=dict)
+    """The recent restarts that nobody requested, by assignment and container."""
     removal_command: str = ""
     """The command that continues the unfinished removal of this lost node, or empty."""
 
@@ -317,6 +320,20 @@ def _newer_images_json(facts: ServiceFacts) -> dict[str, Json]:
     return {key: value for key, value in found.items() if value}
 
 
+def _restarts_json(tallies: Mapping[str, RestartTally]) -> dict[str, Json]:
+    found = {
+        container: {
+            "count": each.count,
+            "last": each.last,
+            "exit-code": each.status,
+            "signal": Ending(each.status).signal_name,
+            "oom-kills": each.oom_kills,
+        }
+        for container, each in tallies.items()
+    }
+    return {"restarts": found} if found else {}
+
+
 def as_json(status: MeshStatus) -> Json:
     """Return the per-node part of version 1 of schemas/status.json."""
     return {
@@ -339,6 +356,7 @@ def as_json(status: MeshStatus) -> Json:
                         "state": state,
                         "urls": list(status.services.get(assignment, ServiceFacts()).urls),
                         **_newer_images_json(status.services.get(assignment, ServiceFacts())),
+                        **_restarts_json(node.restarts.get(assignment, {})),
                         "why": list(node.why.get(assignment, ())),
                         "remarks": list(node.remarks.get(assignment, ())),
                     }

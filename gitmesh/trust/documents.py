@@ -15,6 +15,7 @@ from gitmesh.core.model.frozen_text import parse_purged, purged_message
 from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.node_warning import NodeWarning
+from gitmesh.core.model.restarts import RestartTally
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.trust.envelope import DocumentKind
@@ -459,6 +460,7 @@ class Report(Struct, frozen=True):
     - `keys`: the creation time of each key last given to a service here (S49).
     - `transfers`: the node's progress in each declared data transfer, by ID.
     - `outcomes`: the results of each assignment's latest configurations, oldest first.
+    - `restarts`: the recent restarts that nobody requested, by assignment and container.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -491,6 +493,7 @@ class Report(Struct, frozen=True):
     images: tuple[ImageFinding, ...] | None = None
     blocked: tuple[BlockedConnection, ...] | None = None
     outcomes: Mapping[AssignmentId, tuple[ConfigOutcome, ...]] | None = None
+    restarts: Mapping[AssignmentId, Mapping[Name, RestartTally]] | None = None
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -65,6 +66,7 @@ def test_quick_start_with_crun_apparmor_kernel_wireguard_and_little_memory(boote
     run_on_laptop(booted, "cd example && gitmesh sync")
     assert_kernel_wireguard_carries_traffic(booted)
     assert_memory_was_sufficient(booted)
+    assert_memory_kills_are_reported(booted)
 
 
 def assert_containers_are_confined(booted: Lab) -> None:
@@ -91,3 +93,23 @@ def assert_memory_was_sufficient(booted: Lab) -> None:
     assert 0.9 * MEMORY_MIB < memory_kib / 1024 <= MEMORY_MIB  # the kernel reserves the difference
     assert swap_kib == 0
     assert on_server(booted, "grep -w oom_kill /proc/vmstat") == "oom_kill 0"
+
+
+def assert_memory_kills_are_reported(booted: Lab) -> None:
+    """Have the kernel kill Gitea for its cgroup's limit, and then as if the machine had no memory left."""
+    process = "$(podman inspect --format '{{.State.Pid}}' example.gitea.gitea)"
+    prefer = f"echo 1000 > /proc/{process}/oom_score_adj"
+    cgroup = "/sys/fs/cgroup$(podman inspect --format '{{.State.CgroupPath}}' example.gitea.gitea)"
+    for count, kill in enumerate((f"echo 0 > {cgroup}/memory.max", "echo f > /proc/sysrq-trigger"), 1):
+        on_server(booted, f"{prefer} && {kill}")
+        deadline = time.monotonic() + 900
+        while (found := gitea_restarts(booted)).get("count") != count and time.monotonic() < deadline:
+            time.sleep(10)
+        assert (found.get("oom-kills"), found.get("signal")) == (count, "SIGKILL"), found
+        on_server(booted, "until systemctl --quiet is-active example.gitea.gitea; do sleep 2; done")
+
+
+def gitea_restarts(booted: Lab) -> dict:
+    status = json.loads(run_on_laptop(booted, "cd example && { gitmesh status --format json || true; }").said)
+    (node,) = (each for each in status["nodes"] if each["node"] == SERVER)
+    return node["assignments"][f"gitea@{SERVER}"].get("restarts", {}).get("gitea", {})

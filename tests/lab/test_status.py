@@ -80,7 +80,7 @@ def test_bad_command_missing_image_and_taken_port_are_reported(house: LabMesh) -
     house.deploy("three mistakes")
     wrong = {"hello@sparta": "container-ended", "absent@sparta": "image-unavailable"}
     output = wait_for_causes(house, wrong | {"second@sparta": "port-taken"})
-    assert output["hello@sparta"] == "hello@sparta exited with status 127: respnd: applet not found"
+    assert output["hello@sparta"].endswith("exited with status 127: respnd: applet not found")
     assert "manifest unknown" in output["absent@sparta"] and ":8099" in output["second@sparta"]
     assert "drift" not in house.sh("gitmesh status", check=False), "it ends by itself"
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.restarts import ContainerRestarts, Ending, Restart
 from gitmesh.host.pull.pull_result import BackupFindings, PullResult
 from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.trust.documents import ReportedPause
@@ -28,12 +29,23 @@ ALERTS = (
     "GitmeshTakesNoDeploys",
     "GitmeshBackupLate",
     "GitmeshDataNotBackedUp",
+    "GitmeshContainerRestarts",
 )
 
 
 def with_backup(due: int, *uncovered: str) -> PullResult:
     report = BackupReport({"gitea@sparta": BackupStatus(due=due)}, dict.fromkeys(uncovered, ""))
     return PullResult("sparta", backups=BackupFindings(report))
+
+
+def restarting(minutes: tuple[int, ...], status: int):
+    """Return a function from the time in minutes to the pull of a container that restarts at `minutes`."""
+
+    def pull_at(now: int) -> PullResult:
+        past = tuple(Restart(n, at * 60, Ending(status)) for n, at in enumerate(minutes, 1) if at <= now)
+        return PullResult("sparta", restarts=(ContainerRestarts("shop@sparta", "web", past),))
+
+    return pull_at
 
 
 @pytest.mark.real
@@ -52,6 +64,9 @@ def with_backup(due: int, *uncovered: str) -> PullResult:
         (PullResult("sparta", conditions=[DOWN, DOWN]), 1, 60, "GitmeshFailed"),
         (PullResult("sparta", stale="git is gone"), 75, 60, "GitmeshTakesNoDeploys"),
         (None, 1, 60, "GitmeshTakesNoDeploys"),
+        (restarting((0, 20, 40), 1), 0, 60, "GitmeshContainerRestarts"),
+        (restarting((0, 20, 40), 0), 0, 60, None),
+        (restarting((0, 1, 2, 3), 1), 0, 60, None),
     ],
 )
 def test_an_hour_later_just_the_right_alert_fires(tmp_path: Path, pulled, code, minutes, fires) -> None:
@@ -59,7 +74,8 @@ def test_an_hour_later_just_the_right_alert_fires(tmp_path: Path, pulled, code, 
     require(shutil.which("promtool"), "no promtool here (Debian: prometheus)")
     series: dict[str, list[str]] = {}
     for minute in range(minutes + 1):
-        write_metrics(tmp_path / "gitmesh.prom", pulled, code, minute * 60)
+        result = pulled(minute) if callable(pulled) else pulled
+        write_metrics(tmp_path / "gitmesh.prom", result, code, minute * 60)
         lines = [each for each in (tmp_path / "gitmesh.prom").read_text().splitlines() if each[0] != "#"]
         for name, _, value in (each.rpartition(" ") for each in lines):
             name = name.replace("{", '{instance="a",') if "{" in name else name + '{instance="a"}'

@@ -17,6 +17,7 @@ from gitmesh.core.model.codec import DecodeError, encode_document
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.node_warning import NodeWarning, WarningKind
+from gitmesh.core.model.restarts import RestartTally
 from gitmesh.core.model.service_outcomes import ConfigOutcome, ConfigResult
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_blob, read_declaration
@@ -75,6 +76,7 @@ _REPORT = world.report(
     stale="deploy: expired",
     runs=("app@athens",),
     outcomes={"web@athens": (ConfigOutcome(3, 4, ConfigResult.FAILED, NOW, Reason.ROLLED_BACK),)},
+    restarts={"web@athens": {"web": RestartTally(6, NOW, 1, 137)}},
 )
 _ROLLOUT = {"first": ["athens"], "healthy": 600, "modules": {"web": 4}}
 _SIGNED: dict[str, tuple[type[Any], dict[str, Json]]] = {

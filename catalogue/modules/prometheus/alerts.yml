@@ -69,3 +69,16 @@ groups:
         labels: {severity: info}
         annotations:
           summary: 'No backup covers {{ $labels.name }}; see gitmesh backup list'
+      # GitmeshFailed covers loops. This finds rarer crashes; its ten-minute steps count one troubled start once.
+      - alert: GitmeshContainerRestarts
+        expr: |
+          (gitmesh_container_restarts >= 3)
+            and changes(gitmesh_container_last_restart_timestamp_seconds[6h:10m]) >= 2
+            unless gitmesh_container_last_exit_code == 0
+            unless on (instance, assignment) label_replace(
+              gitmesh_condition_since_timestamp_seconds{reason="container-ended",severity="failed"},
+              "assignment", "$1", "subject", "(.*)"
+            )
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.container }} of {{ $labels.assignment }} has restarted {{ $value }} times; see gitmesh status'

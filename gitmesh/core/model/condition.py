@@ -181,18 +181,25 @@ def with_start_times(
     """Return the `found` conditions with start times carried over from `before`, escalated if due."""
     before = list(before)
     known = {_deadline_key(each): each for each in before}
-    last_output = {each.subject: each.lines for each in before if each.lines}
-    # A rollback removes the failed container, but its last output still explains the failure.
-    found = (
-        replace(e, lines=e.lines or last_output.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e
-        for e in found
-    )
+    found = (_with_failed_output(e, before) if e.reason is Reason.ROLLED_BACK else e for e in found)
     return tuple(
         dict.fromkeys(
             escalate_overdue(_carry_over(each, known.get(_deadline_key(each), each), now), now)
             for each in found
         )
     )
+
+
+def _with_failed_output(rollback: Condition, before: Iterable[Condition]) -> Condition:
+    """Return a rollback with the output of the container that it removed, never of the one that serves."""
+    if rollback.lines:
+        return rollback
+    own = [each for each in before if each.subject == rollback.subject]
+    for each in own:
+        if each.reason is Reason.ROLLED_BACK:
+            is_older_failure = 0 < rollback.since < each.since  # a return to a version that failed earlier
+            return rollback if is_older_failure else replace(rollback, lines=each.lines)
+    return replace(rollback, lines=next((each.lines for each in reversed(own) if each.lines), ()))
 
 
 def _deadline_key(condition: Condition) -> tuple[str, ...]:
@@ -207,6 +214,7 @@ def _carry_over(condition: Condition, before: Condition, now: int) -> Condition:
     same = [_DIGITS.sub("", each) for each in condition.lines] == [
         _DIGITS.sub("", each) for each in before.lines
     ]
+    same = same and condition.reason is not Reason.ROLLED_BACK  # new lines belong to another version
     # A clock that ran fast may have left a start time in the future.
     since = min(before.since or now, now)
     return replace(condition, since=since, lines=before.lines if same else condition.lines)

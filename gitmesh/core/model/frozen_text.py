@@ -158,6 +158,16 @@ def is_guard_refusal(line: str) -> bool:
     return any(each in line for each in phrases)
 
 
+EXIT_PREFIX = "the container exited with status "
+"""Starts the journal line in which a container's unit logs an exit status that systemd does not log."""
+
+
+def parse_exit(line: str) -> int | None:
+    """Return the exit status in such a journal line, or None for any other line."""
+    found = re.match(rf"{EXIT_PREFIX}([0-9]+)", line)
+    return int(found[1]) if found else None
+
+
 # --- ownership marks in files and on servers -----------------------------------------------------------
 
 UNIT_HEADER = re.compile(r"# gitmesh\.mesh=(?P<mesh>\S+) (?P<assignment>\S+): (?P<rest>.*)")

@@ -15,7 +15,7 @@ from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.health import AssignmentHealth, HealthSample, awaits_sibling
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.assignment import directories_of
-from gitmesh.host.apply.health import sample_health, with_early_failure
+from gitmesh.host.apply.health import sample_health, sample_restarts, with_early_failure
 from gitmesh.host.apply.history import (
     clamp_to_now,
     forget_versions_before_upgrades,
@@ -237,6 +237,10 @@ class _Convergence:
         self._histories = after | rejected
         self._state.save_run_histories(self._histories)
         failed = {id_ for id_ in after if has_failed(after[id_]) and not has_failed(before.get(id_))}
+        # A rollback is about to remove these containers. A version that it restored explains no rollback.
+        for id_ in (failed & checkup.samples.keys()) - chosen.bundles.keys() - rejected.keys():
+            samples = sorted(checkup.unhealthy(id_), key=lambda each: not each.health.is_down)
+            self._rejected_lines[id_] = next((each.health.lines for each in samples if each.health.lines), ())
         return failed.union(rejected)
 
     def follow_up_healthy(self, chosen: ChosenVersions, checkup: _Checkup) -> None:
@@ -282,6 +286,7 @@ class _Convergence:
             with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
             replaced=frozenset(replaced),
             revertible=frozenset(checkup.revertible),
+            restarts=tuple(sample_restarts(self._runtime, checkup.serving, checkup.revertible, checkup.at)),
             remarks=tuple(manual_rollback_remarks(chosen, self._earlier, histories, unhealthy, self._bundle)),
         )
         return with_runtime_reports(summary, self._runtime, checkup.serving, self._paused_versions)

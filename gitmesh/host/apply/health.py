@@ -1,8 +1,8 @@
-"""Sample the health of the node's containers."""
+"""Sample the health and the restarts of the node's containers."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
@@ -10,12 +10,14 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.health import START_RETRY_SECONDS, Health, HealthSample, HealthState, health_timeout
+from gitmesh.core.model.restarts import ContainerRestarts, are_recent, keeps_restarting
 from gitmesh.host.apply.placement import error_reason
 from gitmesh.host.apply.result import ApplyResult
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.podman_state import MAX_PARALLEL_PROBES
+from gitmesh.host.runtimes.slots import declared_name
 
 
 def sample_health(
@@ -70,3 +72,22 @@ def with_early_failure(runtime: Runtime, filled: FilledAssignment, sample: Healt
     with suppress(ContainerError):  # the timeout still applies
         return replace(sample, restarts=runtime.restart_times(filled, sample.container))
     return sample
+
+
+def sample_restarts(
+    runtime: Runtime, runs: Mapping[str, FilledAssignment], revertible: Collection[str], now: int
+) -> Iterator[ContainerRestarts]:
+    """Yield the containers that were recently restarted without a request.
+
+    The first restarts of a `revertible` change are no loop, because its rollback is about to end them.
+    """
+    for id_, filled in sorted(runs.items()):
+        for name, container in filled.containers.items():
+            with suppress(ContainerError):  # the container's health sample reports a broken runtime
+                restarts, within = runtime.unrequested_restarts(filled, name), health_timeout(container.spec)
+                if not are_recent(restarts, now):
+                    continue
+                awaits_rollback = id_ in revertible and now - restarts[0].time < within
+                is_loop = keeps_restarting(restarts, within, now) and not awaits_rollback
+                lines = runtime.exit_lines(filled, name) if is_loop else ()
+                yield ContainerRestarts(id_, declared_name(name), restarts, is_loop, lines)

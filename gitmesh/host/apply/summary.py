@@ -12,6 +12,7 @@ from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
 from gitmesh.core.model.health import AssignmentHealth, HealthSample, rollback_obstacle
 from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.core.model.restarts import ContainerRestarts
 from gitmesh.host.apply.history import has_failed
 from gitmesh.host.apply.result import LEFT, ApplyResult, with_declared_names
 from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup
@@ -44,7 +45,7 @@ class ApplySummary(PartialStruct, frozen=True):
     rollout, and `running` lists those present on the node.
     """
 
-    NOT_SHOWN = ("job_lines", "rejected_lines", "releases")
+    NOT_SHOWN = ("job_lines", "rejected_lines", "releases", "restarts")
 
     outcomes: tuple[ApplyResult, ...]
     failing: tuple[FailingAssignment, ...] = ()
@@ -57,7 +58,7 @@ class ApplySummary(PartialStruct, frozen=True):
     job_lines: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
     """The last output lines of each failed job, by (assignment, job)."""
     rejected_lines: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """The last output of each version that this pull rejected, by assignment."""
+    """The last output of each version that this pull rejected or rolled back, by assignment."""
     unhealthy: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
     """The containers that were not healthy during this pull, by assignment."""
     paused: Mapping[str, str] = field(default_factory=dict)
@@ -74,6 +75,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """The image tags of each earlier version that runs in place of the declared one."""
     with_old_secrets: frozenset[str] = frozenset()
     """Assignments whose release job still runs with earlier secrets."""
+    restarts: tuple[ContainerRestarts, ...] = ()
+    """The containers that were recently restarted without a request."""
     remarks: tuple[str, ...] = ()
     obstacles: tuple[Condition, ...] = ()
 

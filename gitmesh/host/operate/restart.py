@@ -8,7 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.health import Health, health_timeout
 from gitmesh.fsops import RootDir, exclusive_lock
@@ -21,13 +21,16 @@ from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.data_lock import is_fenced
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.installation import Installation
+from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.node.pause import active_pause, pause_assignment, paused_assignments
-from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.release_ledger import load_ledger
 from gitmesh.host.node.state import AppliedAssignment, StateStore
+from gitmesh.host.pull.extra_pulls import schedule_extra_pulls
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.reporting.node_documents import last_reported
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.slots import declared_name, in_slots
 
@@ -97,6 +100,7 @@ def restart(
             found = {declared_name(name): runtime.health(filled, name) for name in order}
             starting = any(not each.works and each.reason is Reason.STARTING for each in found.values())
             if not starting or time.monotonic() > end:
+                _report_soon(node, id_)
                 return found
             time.sleep(1)
 
@@ -154,6 +158,13 @@ def request_stop_first(state: StateStore, id_: str, containers: Collection[str])
 
 def _is_paused(node: LocalNode, id_: str) -> bool:
     return id_ in paused_assignments(node.root, node.now) or bool(active_pause(node.root, None, node.now))
+
+
+def _report_soon(node: LocalNode, id_: str) -> None:
+    """Schedule a pull if the last report has a problem that the restart may have ended."""
+    reported = last_reported(load_outbox(node.root), node.name, "conditions", Condition)
+    if has_systemd(node.root.path) and any(each.subject == id_ for each in reported):
+        schedule_extra_pulls(1)
 
 
 def _restart_start_first(

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from gitmesh.core.model.condition import Condition
     from gitmesh.core.model.dependencies import Dependency
     from gitmesh.core.model.image_check import ImageFinding
+    from gitmesh.core.model.restarts import ContainerRestarts
     from gitmesh.core.model.transfer import TransferProgress
     from gitmesh.host.apply.result import ApplyResult
     from gitmesh.host.node.warning_state import WarningState
@@ -77,6 +78,8 @@ class PullResult(Struct):
     """None if the pull ended before it looked at backups."""
     warnings: WarningState | None = None
     images: tuple[ImageFinding, ...] = ()
+    restarts: tuple[ContainerRestarts, ...] | None = None
+    """None if the pull ended before it looked at restarts."""
 
     def add(self, *notes: Notes) -> None:
         """Append the steps' changes and remarks. Failures are added with the conditions instead."""

@@ -11,6 +11,7 @@ from gitmesh.core.model.declaration import in_consumer_folder
 from gitmesh.core.model.health import Health
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.core.model.restarts import Restart
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 from gitmesh.host.runtimes.ownership import Ownership
@@ -169,6 +170,12 @@ class Runtime(Protocol):
 
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return the Unix times of the container's latest restarts after it exited."""
+
+    def unrequested_restarts(self, filled: FilledAssignment, container: str) -> tuple[Restart, ...]:
+        """Return the latest restarts since the container's last requested start, oldest first."""
+
+    def exit_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        """Return the last output of the container's last finished run. It may contain secrets."""
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job whose last run failed, by job name."""

@@ -15,6 +15,7 @@ from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.health import NO_HEALTH_CHECK, Health
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.restarts import Restart
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
@@ -168,6 +169,14 @@ class FilesRuntime:
 
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return no restarts: no container runs."""
+        return ()
+
+    def unrequested_restarts(self, filled: FilledAssignment, container: str) -> tuple[Restart, ...]:
+        """Return no restarts: no container runs."""
+        return ()
+
+    def exit_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        """Return no output: no container runs."""
         return ()
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:

@@ -4,28 +4,32 @@ from __future__ import annotations
 
 import json
 import re
-import signal
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from typing import Any
 
 from gitmesh.core.model.condition import Reason
-from gitmesh.core.model.frozen_text import is_guard_refusal
+from gitmesh.core.model.error_excerpt import MAX_LINES, error_excerpt, has_stack_trace
+from gitmesh.core.model.frozen_text import is_guard_refusal, parse_exit
 from gitmesh.core.model.health import CRASH_LOOP_RESTARTS, Health, HealthState
+from gitmesh.core.model.restarts import SIGNAL_OFFSET, Ending
 from gitmesh.host.node.programs import ERROR, run
 
 JournalEntry = Mapping[str, Any]
 
-MAX_OUTPUT_LINES = 5
 _MAX_ENTRIES = 200
 """Enough entries to reach the finished run behind a verbose run that has just started."""
+_MAX_TRACE_ENTRIES = 10_000
+"""Enough entries to reach the message before a stack trace of all threads. journald drops a longer burst."""
+_FATAL_KILL_SECONDS = 60
+_OTHER_COMMAND = re.compile(r"Exec(?!Start$)")
 # Message IDs from systemd's catalogue.
-_STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
+STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
 _SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
 _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
-_RESTARTED = "5eb03494b6584870a536b337290809b3"
+RESTARTED = "5eb03494b6584870a536b337290809b3"
 _FINISHED = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
@@ -45,10 +49,10 @@ def last_run(unit: str) -> Health:
 def last_run_seconds(unit: str) -> int | None:
     """Return the duration of the last finished run, or None if unknown. Raises `ContainerError`."""
     last = _last_finished_run(_read_journal(unit))
-    if not last or _systemd_message_id(last[0]) != _STARTING:
+    if not last or systemd_message_id(last[0]) != STARTING:
         return None
-    end = next(each for each in last if _systemd_message_id(each) in _FINISHED)
-    return (int(end["__MONOTONIC_TIMESTAMP"]) - int(last[0]["__MONOTONIC_TIMESTAMP"])) // 1_000_000
+    end = next(each for each in last if systemd_message_id(each) in _FINISHED)
+    return _seconds_between(last[0], end)
 
 
 def restart_times(unit: str) -> tuple[int, ...]:
@@ -56,9 +60,8 @@ def restart_times(unit: str) -> tuple[int, ...]:
 
     systemd's own counter may include the restarts of an earlier configuration.
     """
-    options = ("--quiet", "--boot", f"--lines={CRASH_LOOP_RESTARTS}", "--output=json")
-    output = run("journalctl", *options, "_PID=1", f"UNIT={unit}", f"MESSAGE_ID={_RESTARTED}").stdout
-    return tuple(int(each["__REALTIME_TIMESTAMP"]) // 1_000_000 for each in _parse_entries(output))
+    entries = query_journal(CRASH_LOOP_RESTARTS, "_PID=1", f"UNIT={unit}", f"MESSAGE_ID={RESTARTED}")
+    return tuple(int(each["__REALTIME_TIMESTAMP"]) // 1_000_000 for each in entries)
 
 
 def last_lines(unit: str) -> tuple[str, ...]:
@@ -66,28 +69,36 @@ def last_lines(unit: str) -> tuple[str, ...]:
     last = _last_finished_run(_read_journal(unit))
     lines = _last_messages(each for each in last if each.get("_PID") != "1")
     if any(each.startswith(ERROR) and _NO_CONTROLLER.search(each) for each in lines):
-        return (*lines, _NO_CONTROLLER_ADVICE)[-MAX_OUTPUT_LINES:]
+        return (*lines, _NO_CONTROLLER_ADVICE)[-MAX_LINES:]
     return lines
 
 
 def current_lines(unit: str) -> tuple[str, ...]:
     """Return the latest output lines of a running container. Raises `ContainerError`."""
-    entries = takewhile(lambda each: _systemd_message_id(each) != _STARTING, reversed(_read_journal(unit)))
+    entries = takewhile(lambda each: systemd_message_id(each) != STARTING, reversed(_read_journal(unit)))
     return _last_messages(reversed([each for each in entries if "CONTAINER_NAME" in each]))
 
 
 def _last_messages(entries: Iterable[JournalEntry]) -> tuple[str, ...]:
-    return tuple(filter(None, (_message_text(each).strip() for each in entries)))[-MAX_OUTPUT_LINES:]
+    return error_excerpt(line for each in entries for line in _message_text(each).splitlines())
 
 
 def _read_journal(unit: str) -> list[JournalEntry]:
-    """Return the unit's last `_MAX_ENTRIES` journal entries since boot."""
+    """Return the unit's last journal entries since boot, and more of them if they begin in a stack trace."""
     run("journalctl", "--sync")
     matches = journal_matches([unit.removesuffix(".service")])
-    output = run(
-        "journalctl", "--quiet", "--boot", f"--lines={_MAX_ENTRIES}", "--output=json", *matches
-    ).stdout
-    return list(_parse_entries(output))
+    entries = query_journal(_MAX_ENTRIES, *matches)
+    last = _last_finished_run(entries) or entries
+    is_cut_off = len(entries) == _MAX_ENTRIES and last[0] is entries[0]
+    if is_cut_off and has_stack_trace(map(_message_text, last[: _MAX_ENTRIES // 10])):
+        return query_journal(_MAX_TRACE_ENTRIES, *matches)
+    return entries
+
+
+def query_journal(count: int, *matches: str) -> list[JournalEntry]:
+    """Return the last `count` matching entries since boot. Raises `ContainerError`."""
+    options = ("--quiet", "--boot", "--all", f"--lines={count}", "--output=json")
+    return list(_parse_entries(run("journalctl", *options, *matches).stdout))
 
 
 def journal_matches(names: Iterable[str]) -> list[str]:
@@ -100,7 +111,7 @@ def journal_matches(names: Iterable[str]) -> list[str]:
 
 
 def _parse_entries(output: str) -> Iterator[JournalEntry]:
-    for line in output.splitlines():
+    for line in output.split("\n"):
         with suppress(ValueError):
             yield json.loads(line)
 
@@ -108,9 +119,7 @@ def _parse_entries(output: str) -> Iterator[JournalEntry]:
 def health_from_journal(entries: Sequence[JournalEntry], unit: str) -> Health:
     """Return an unhealthy result that explains how the last finished run in `entries` ended. Pure."""
     last = _last_finished_run(entries)
-    # Container output uses another transport than the service's stdout, so it cannot impersonate podman.
-    own = [_message_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
-    errors = [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
+    errors = _start_errors(last)
     if errors and (lacking := _NO_ADDRESS.search(errors[-1])):
         return Health(
             HealthState.UNHEALTHY, f"the node lacks the address {lacking[1]}", Reason.ADDRESS_MISSING
@@ -119,25 +128,37 @@ def health_from_journal(entries: Sequence[JournalEntry], unit: str) -> Health:
         return Health(HealthState.UNHEALTHY, f"{_NO_CONTROLLER_ADVICE}: {errors[-1]}", Reason.START_FAILED)
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _classify_start_error(errors[-1]))
-    if any(_systemd_message_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
+    if has_failed_to_start(last):
         why = "an init job has failed or is still running"
         return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
     lines = _last_messages(each for each in last if "CONTAINER_NAME" in each)
-    why = f"exited {_describe_exit(last)}" if last else f"is not running; see `journalctl --unit={unit}`"
+    why = ending_of(last).describe() if last else f"is not running; see `journalctl --unit={unit}`"
     return Health(HealthState.UNHEALTHY, why, Reason.CONTAINER_ENDED, lines)
+
+
+def has_failed_to_start(entries: Sequence[JournalEntry]) -> bool:
+    """Return whether podman, the start guard or an init job kept the run in `entries` from starting."""
+    exits = (each for each in entries if systemd_message_id(each) == _EXITED)
+    return bool(_start_errors(entries)) or any(each.get("COMMAND") == "ExecStartPre" for each in exits)
+
+
+def _start_errors(entries: Iterable[JournalEntry]) -> list[str]:
+    # Container output uses another transport than the service's stdout, so it cannot impersonate podman.
+    own = [_message_text(each) for each in entries if each.get("_TRANSPORT") == "stdout"]
+    return [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
 
 
 def _last_finished_run(entries: Sequence[JournalEntry]) -> Sequence[JournalEntry]:
     runs: list[list[JournalEntry]] = [[]]
     for each in entries:
-        if _systemd_message_id(each) == _STARTING:
+        if systemd_message_id(each) == STARTING:
             runs.append([])
         runs[-1].append(each)
-    over = (each for each in reversed(runs) if _FINISHED & set(map(_systemd_message_id, each)))
+    over = (each for each in reversed(runs) if _FINISHED & set(map(systemd_message_id, each)))
     return next(over, ())
 
 
-def _systemd_message_id(entry: JournalEntry) -> str:
+def systemd_message_id(entry: JournalEntry) -> str:
     """Return the entry's message ID, or "" if systemd did not write the entry."""
     return str(entry.get("MESSAGE_ID", "")) if entry.get("_PID") == "1" else ""
 
@@ -148,22 +169,30 @@ def _classify_start_error(error: str) -> Reason:
     return Reason.DATA_MISSING if is_guard_refusal(error) else Reason.START_FAILED
 
 
-def _describe_exit(last: Sequence[JournalEntry]) -> str:
-    if _NO_MEMORY in map(_systemd_message_id, last):
-        return "after running out of memory"
-    exits = [each for each in last if _systemd_message_id(each) == _EXITED]
-    if not exits:
-        # systemd logs no status for a success, which the unit defines as 0, 137 or 143.
-        return "normally or was killed"
-    status = str(exits[0].get("EXIT_STATUS", ""))
-    if exits[0].get("EXIT_CODE") != "exited":
-        return f"on signal {status}"
-    with suppress(ValueError):
-        return f"with status {status} ({signal.Signals(int(status) - 128).name})"
-    return f"with status {status}"
+def ending_of(entries: Sequence[JournalEntry]) -> Ending:
+    """Return how the program of the run in `entries` ended."""
+    # systemd reports each kill in the unit's cgroup, for the container's limit or the machine's memory.
+    # A program may survive the kill of one of its processes, and exit much later for another reason.
+    kills = [each for each in entries if systemd_message_id(each) == _NO_MEMORY]
+    ends = [each for each in entries if systemd_message_id(each) in _FINISHED]
+    is_fatal = bool(kills and ends) and _seconds_between(kills[-1], ends[0]) <= _FATAL_KILL_SECONDS
+    return Ending(_exit_status(entries), is_fatal)
+
+
+def _exit_status(entries: Iterable[JournalEntry]) -> int | None:
+    for each in entries:
+        if systemd_message_id(each) == _EXITED and not _OTHER_COMMAND.match(each.get("COMMAND", "")):
+            return int(each["EXIT_STATUS"]) + (0 if each.get("EXIT_CODE") == "exited" else SIGNAL_OFFSET)
+        if each.get("_TRANSPORT") == "stdout" and (status := parse_exit(_message_text(each))) is not None:
+            return status
+    return None
+
+
+def _seconds_between(earlier: JournalEntry, later: JournalEntry) -> int:
+    return (int(later["__MONOTONIC_TIMESTAMP"]) - int(earlier["__MONOTONIC_TIMESTAMP"])) // 1_000_000
 
 
 def _message_text(entry: JournalEntry) -> str:
-    """Return an entry's message. The journal gives bytes for unprintable text and omits very long text."""
+    """Return an entry's message. The journal gives bytes for unprintable text."""
     message = entry.get("MESSAGE")
     return bytes(message).decode(errors="replace") if isinstance(message, list) else str(message or "")

@@ -19,6 +19,7 @@ from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.paths import is_at_or_below
+from gitmesh.core.model.restarts import REMEMBERED_SECONDS, Restart
 from gitmesh.core.model.schedule import job_timeout, zone_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
@@ -64,6 +65,7 @@ from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules, re
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
 from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot
 from gitmesh.host.runtimes.port_forwarding import firewall_drops, forwarded_ports, reset_stranded_connections
+from gitmesh.host.runtimes.restart_log import read_restarts
 from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.signals import send_signal
 from gitmesh.host.runtimes.units import (
@@ -568,6 +570,18 @@ class PodmanRuntime:
     def restart_times(self, filled: FilledAssignment, container: str) -> tuple[int, ...]:
         """Return the times of the latest automatic restarts from the journal."""
         return restart_times(self._owner.service(filled.id, container))
+
+    def unrequested_restarts(self, filled: FilledAssignment, container: str) -> tuple[Restart, ...]:
+        """Return the restarts from the journal, which is read only if systemd has counted a recent one."""
+        unit = self._owner.service(filled.id, container)
+        if not self._units.restarts(unit):
+            return ()
+        instance = self._containers.find_running(filled.id, container)
+        return () if instance and time.time() - instance.since > REMEMBERED_SECONDS else read_restarts(unit)
+
+    def exit_lines(self, filled: FilledAssignment, container: str) -> tuple[str, ...]:
+        """Return the last output of the container's last finished run from the journal."""
+        return last_run(self._owner.service(filled.id, container)).lines
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job by name. A failed init job also fails the start."""

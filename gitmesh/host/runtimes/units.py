@@ -14,7 +14,13 @@ from typing import assert_never
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.frozen_text import UNIT_DESCRIPTION_PREFIX, UNIT_HEADER, UNIT_NOTICE, UNIT_NOTICE_0_1
+from gitmesh.core.model.frozen_text import (
+    EXIT_PREFIX,
+    UNIT_DESCRIPTION_PREFIX,
+    UNIT_HEADER,
+    UNIT_NOTICE,
+    UNIT_NOTICE_0_1,
+)
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
@@ -33,6 +39,7 @@ from gitmesh.host.runtimes.stop_signal import direct_stop_command
 from gitmesh.host.runtimes.unit_text import (
     Lines,
     escape_description,
+    optional_shell_command,
     quote_argument,
     quote_command,
     quote_setting,
@@ -54,6 +61,11 @@ INIT = "init"
 """The schedule of a job that runs at each container start."""
 _STOP_GRACE_SECONDS = 20
 """How much longer systemd waits than podman does for a container to stop, in seconds."""
+_LOG_EXIT = (
+    'case $EXIT_STATUS in 0) how=;; 137) how=" (SIGKILL)";; 143) how=" (SIGTERM)";; *) exit 0;; esac; '
+    f'echo "{EXIT_PREFIX}$EXIT_STATUS$how"'
+)
+"""Logs the exit statuses that count as a success. systemd logs only the others."""
 
 
 class MeshOwner(Struct, frozen=True):
@@ -309,6 +321,7 @@ def _container_unit(
             ("ExecStop", direct_stop_command(PODMAN, owner.unit(filled.id, name))),
             # Remove by name: Quadlet's lines miss a container created before the node had Quadlet.
             ("ExecStop", remove),
+            ("ExecStopPost", optional_shell_command(_LOG_EXIT)),
             ("ExecStopPost", f"-{remove}"),
             ("Restart", "always"),
             ("RestartSec", "5"),

@@ -28,6 +28,7 @@ from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.consumers import ServedRequirement
 from gitmesh.host.providers.backends import describe_backend
 from gitmesh.host.providers.provision import ProvisionResult
+from gitmesh.host.pull.reporting.restarts import loop_conditions
 from gitmesh.host.runtimes.slots import declared_name
 from gitmesh.host.runtimes.units import INIT
 from gitmesh.trust.documents import ApplyFailure
@@ -96,8 +97,9 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
                 f"failed in deploy {each.deploy} and was rolled back to the last working version: "
                 f"{each.why}; to retry: gitmesh pull --retry",
             )
+            lines = summary.rejected_lines.get(each.assignment, ())
             yield PullFinding(
-                Condition(each.assignment, Reason.ROLLED_BACK, message, since=each.since), error
+                Condition(each.assignment, Reason.ROLLED_BACK, message, since=each.since, lines=lines), error
             )
     timed_out = {each.assignment for each in summary.failing if not each.rolled_back}
     jobs = [
@@ -108,8 +110,10 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     # A failed init job is a better explanation for containers that do not start.
     covered = {(each.condition.subject, each.condition.reason) for each in jobs}
     for id_, samples in summary.unhealthy.items():
-        found = (_health_condition(id_, each, summary, timed_out=id_ in timed_out) for each in samples)
+        unexplained = (each for each in samples if not _is_phase_of_loop(id_, each, summary))
+        found = (_health_condition(id_, each, summary, timed_out=id_ in timed_out) for each in unexplained)
         yield from (PullFinding(each) for each in found if (id_, each.reason) not in covered)
+    yield from map(PullFinding, loop_conditions(summary.restarts))
     yield from jobs
     for id_, condition in summary.releases.items():
         is_wait = condition.reason in (Reason.AWAITS_RELEASE, Reason.AWAITS_BACKEND)
@@ -117,6 +121,13 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     for id_, why in summary.paused.items():
         yield PullFinding(Condition(id_, Reason.ASSIGNMENT_PAUSED, PAUSE_PREFIX + why))
     yield from map(PullFinding, summary.obstacles)
+
+
+def _is_phase_of_loop(id_: str, sample: HealthSample, summary: ApplySummary) -> bool:
+    """Return whether a container that keeps restarting happens to be down or starting."""
+    loops = {(each.assignment, each.container) for each in summary.restarts if each.is_loop}
+    is_passing = sample.health.reason in (Reason.CONTAINER_ENDED, Reason.STARTING)
+    return is_passing and (id_, declared_name(sample.container)) in loops
 
 
 def _rejection_finding(failed: FailingAssignment, lines: tuple[str, ...]) -> PullFinding:

@@ -51,6 +51,7 @@ def write_metrics(path: Path, result: PullResult | None, code: int, now: int) ->
         *(() if result is None else _result_metrics(result)),
         *_backup_metrics(result, before),
         *(_warning_metrics(result.warnings) if result and result.warnings else ()),
+        *_restart_metrics(result, before),
     ]
     fsops.write(path, "".join(f"{line}\n" for line in lines).encode(), 0o644)
 
@@ -118,6 +119,28 @@ def _warning_metrics(state: WarningState) -> Iterator[str]:
 
 def _escape_label(text: str) -> str:
     return text.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
+
+
+def _restart_metrics(result: PullResult | None, before: str) -> Iterator[str]:
+    """Yield the metrics of restarted containers, repeating those in `before` if the pull did not look."""
+    if result is None or result.restarts is None:
+        yield from (each for each in before.splitlines() if "gitmesh_container_" in each)
+        return
+    tallies = {
+        f'{{assignment="{each.assignment}",container="{each.container}"}}': each.tally
+        for each in result.restarts
+        if each.assignment not in result.previews
+    }
+    for metric, about, field in (
+        ("restarts", "Unrequested restarts since the last requested start.", "count"),
+        ("oom_kills", "Those of the latest restarts that followed an out-of-memory kill.", "oom_kills"),
+        ("last_restart_timestamp_seconds", "Time of the last unrequested restart.", "last"),
+        ("last_exit_code", "Exit status before that restart; 128 plus the number for a signal.", "status"),
+    ):
+        yield from _metric_lines(f"gitmesh_container_{metric}", about, 0)[:2] if tallies else ()
+        for labels, tally in tallies.items():
+            if (value := getattr(tally, field)) is not None:
+                yield f"gitmesh_container_{metric}{labels} {value}"
 
 
 def _metric_lines(

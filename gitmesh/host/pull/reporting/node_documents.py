@@ -17,6 +17,7 @@ from gitmesh.core.model.image_check import ImageFinding
 from gitmesh.core.model.isolation import BlockedConnection
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.node_warning import NodeWarning
+from gitmesh.core.model.restarts import RestartTally
 from gitmesh.core.model.rotation import Phase
 from gitmesh.core.model.service_outcomes import ConfigOutcome
 from gitmesh.core.model.transfer import TransferProgress
@@ -208,6 +209,7 @@ def sign_outgoing(
     *,
     blocked: tuple[BlockedConnection, ...] | None,
     outcomes: Mapping[str, tuple[ConfigOutcome, ...]] | None,
+    restarts: Mapping[str, Mapping[str, RestartTally]] | None,
 ) -> dict[str, bytes]:
     """Sign `sent` as the kind of document that `ref` holds, and return the file by name."""
     node, mesh, epoch, content = verified.slice.node, verified.mesh, verified.slice.epoch, sent.said
@@ -256,6 +258,7 @@ def sign_outgoing(
             warnings=tuple(decode(NodeWarning, each) for each in content.get("warnings", ())) or None,
             blocked=blocked,
             outcomes=outcomes,
+            restarts=restarts,
         )
         if len(blob := sign_document(report, [sign])) > _MAX_COMPLETE_REPORT:
             blob = sign_document(summarise_report(report), [sign])

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, can_read
 from gitmesh.core.model.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.restarts import RestartTally
 from gitmesh.host.apply.outcome_log import logged_outcomes
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.home import REPORT_REQUEST
@@ -44,6 +45,8 @@ class Sender(Struct, frozen=True):
 
     node: LocalNode
     newest: OpenedBundle
+    restarts: Mapping[str, Mapping[str, RestartTally]] = {}
+    """Exact figures for the report. They stay out of the outbox, so that a crash loop makes no report due."""
 
     def resend_at(self, last: int) -> int:
         """Return the time at which to resend a document that was sent at `last`."""
@@ -156,8 +159,11 @@ class Sender(Struct, frozen=True):
         if self._report_ref in due and can_read(formats, V0_5):
             # Every approval extends the lists, and a new result changes other keys of the report too.
             outcomes = logged_outcomes(self.node.root, self.node.name) or None
+        restarts = self.restarts if self.restarts and can_read(formats, V0_5) else None
         return {
-            ref: sign_outgoing(ref, sent, verified, sign, capacity, blocked=blocked, outcomes=outcomes)
+            ref: sign_outgoing(
+                ref, sent, verified, sign, capacity, blocked=blocked, outcomes=outcomes, restarts=restarts
+            )
             for ref, sent in due.items()
         }
 

@@ -32,6 +32,12 @@ from gitmesh.host.pull.reporting.conditions import PullFinding
 from gitmesh.host.pull.reporting.git_disk import maintain_git_reserve
 from gitmesh.host.pull.reporting.node_documents import last_reported, outgoing_documents
 from gitmesh.host.pull.reporting.node_warnings import add_warnings
+from gitmesh.host.pull.reporting.restarts import (
+    loop_conditions,
+    restart_remarks,
+    restart_tallies,
+    with_reported_lines,
+)
 from gitmesh.host.pull.reporting.send import Sender
 from gitmesh.host.pull.reporting.summaries import change_counts
 from gitmesh.host.pull.reporting.surroundings import Surroundings, check_surroundings, disk_full
@@ -97,8 +103,9 @@ def report(
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
     if seen := verified.newest or (current if misled or is_disk_full else None):
         contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
-        if is_disk_full or not _push(Sender(node, seen), contents, result, surroundings):
-            Sender(node, seen).report_from_memory(contents)
+        sender = Sender(node, seen, restart_tallies(result.restarts or ()))
+        if is_disk_full or not _push(sender, contents, result, surroundings):
+            sender.report_from_memory(contents)
     return result, surroundings
 
 
@@ -141,6 +148,8 @@ def _add_step_results(node: LocalNode, result: PullResult, work: StepResults) ->
         work.filled.notes, work.applied.notes, work.provided.notes, *map(_outcome_notes, summary.outcomes)
     )
     result.remarks += [each for each in work.provided.provision.not_run if each not in result.remarks]
+    result.restarts = summary.restarts
+    result.remarks += restart_remarks(summary.restarts)
     declared_stops = stopped_assignments(work.admitted.bundle.declaration).keys()
     for id_ in sorted(declared_stops - work.admitted.declaration.stopped.keys()):
         remark = "is stopped, and runs only for a backup, move or restore, closed to its consumers"
@@ -211,9 +220,11 @@ def _add_findings(
     result.remarks += current_remarks(node.root, node.now)
     planned = {each for each in {one.condition for one in found} if _is_planned_outage(node, bundle, each)}
     found, mask = [each for each in found if each.condition not in planned], secret_masker(bundle)
-    found = [_redact_finding(node, each, bundle, mask) for each in (*found, *transfer_findings(node))]
     outbox, declaration = load_outbox(node.root), None if bundle is None else bundle.declaration
     before = last_reported(outbox, node.name, "conditions", Condition)
+    loops = set(loop_conditions(result.restarts or ()))
+    found = [replace(each, condition=with_reported_lines(each.condition, loops, before)) for each in found]
+    found = [_redact_finding(node, each, bundle, mask) for each in (*found, *transfer_findings(node))]
     result.conditions = list(with_start_times((each.condition for each in found), before, node.now))
     waited = last_reported(outbox, node.name, "waiting", ReportedWait)
     result.waiting = list(to_format1.waiting_entries(found, result.conditions, declaration, waited, node.now))

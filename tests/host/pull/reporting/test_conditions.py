@@ -143,7 +143,7 @@ def test_exit_reason_comes_from_the_last_finished_run() -> None:
     later = [STARTS, writes("Error: address already in use"), writes(list(b"\x1b[1mno\xff")), exits(139)]
     found = health_from_journal([*TAKEN, *later, STARTS, writes("a run that is not over")], "a.service")
     assert (found.reason, found.why) == (Reason.CONTAINER_ENDED, "exited with status 139 (SIGSEGV)")
-    assert found.lines == ("Error: address already in use", "\x1b[1mno\ufffd")
+    assert found.lines == ("Error: address already in use", "no\ufffd")
     assert "is not running" in health_from_journal([], "a.service").why
 
 

@@ -51,6 +51,7 @@ def main() -> None:
                 each.condition.reason: each.condition.message for each in apply_conditions(newest, done)
             },
             "output": [line for each in done.releases.values() for line in each.lines],
+            "restarts": {each.assignment: codec.encode(each) for each in done.restarts},
             "works": list(done.works),
             "jobs": {id_: dict(each) for id_, each in done.failed_jobs.items()},
             "seen": seen,

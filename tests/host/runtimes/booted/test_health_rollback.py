@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import ContainerSpec, JobSpec
 from gitmesh.host.fill.holes import Values
+from gitmesh.host.runtimes.last_run import journal_matches
 from tests.host.runtimes.booted.benches import PodmanBench
 from tests.host.runtimes.booted.settling import Machine, declared
 
@@ -98,6 +100,53 @@ def test_snapshot_detects_frozen_and_killed_containers(machine: Machine) -> None
     assert machine.still(seen)
     machine.bench.machine("podman", "kill", "hellas.other.other")
     assert not machine.still(seen)
+
+
+@pytest.mark.real
+def test_unrequested_restarts_are_counted_with_their_cause(machine: Machine) -> None:
+    run, unit = machine.bench.machine, "hellas.web.web"
+    # More lines than the first look at the journal reads, as from a Go program with many goroutines.
+    trace = "echo panic: nil map; for n in $(seq 300); do printf 'main.f()\\n\\tmain.go:1 +0x1\\n'; done"
+    traps = "trap 'exit 3' USR1; trap 'exit 0' USR2"
+    script = f"{traps}; {trace}; httpd -p 8080 -h /srv; while sleep 0.2; do :; done"
+    machine.now = int(time.time())
+    machine.until("works", declared(machine, command=("sh", "-c", script)))
+
+    def end_with(signal: str) -> Any:
+        before = run("systemctl", "show", "--value", "--property=NRestarts", unit)
+        run("podman", "kill", f"--signal={signal}", unit)
+        counted = f"test $(systemctl show --value --property=NRestarts {unit}) -gt {before.strip()}"
+        run(
+            "timeout",
+            "60",
+            "sh",
+            "-c",
+            f"until {counted} && systemctl -q is-active {unit}; do sleep 0.3; done",
+        )
+        machine.now = int(time.time())
+        return machine.settle()
+
+    seen = machine.settle()["seen"]
+    assert not end_with("USR1")["restarts"]["web@athens"].get("is-loop") and not machine.still(seen)
+    for signal in ("USR2", "KILL", "KILL"):
+        end_with(signal)
+    machine.until("works")
+    end_with("KILL")
+    machine.now += 121  # the version may still be rolled back until then
+    found = machine.until("conditions", who="SIGKILL")["restarts"]["web@athens"]
+    assert [each["ending"] for each in found["restarts"]] == [{"status": s} for s in (3, 0, 137, 137, 137)]
+    assert found["is-loop"] and found["lines"] == ["panic: nil map"]
+    counts = "from gitmesh.host.runtimes.restart_log import restart_counts as f; print(f('hellas'))"
+    assert "'hellas.web.web': 5" in machine.python("-c", counts)
+    assert "137 (SIGKILL)" in run("journalctl", "--output=cat", *journal_matches([unit]))
+
+    run("systemctl", "restart", unit)
+    assert "web@athens" not in machine.settle()["restarts"]
+    # systemd keeps its count if the service is stopped between two restarts.
+    end_with("KILL")
+    run("podman", "kill", unit)
+    run("sh", "-c", f"sleep 2; systemctl stop {unit}; systemctl start {unit}")
+    assert "web@athens" not in machine.settle()["restarts"]
 
 
 @pytest.mark.real

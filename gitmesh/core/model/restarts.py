@@ -1,0 +1,131 @@
+"""The restarts of a container that nobody requested, and when they are a problem (G10). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from msgspec import Struct
+
+REMEMBERED_SECONDS = 86_400
+"""How long after its last restart a container's restarts are reported."""
+SIGNAL_OFFSET = 128
+"""A program that a signal ends has this exit status plus the signal's number."""
+_SIGNALS = {
+    1: "HUP", 2: "INT", 3: "QUIT", 4: "ILL", 5: "TRAP", 6: "ABRT", 7: "BUS", 8: "FPE", 9: "KILL", 10: "USR1",
+    11: "SEGV", 12: "USR2", 13: "PIPE", 14: "ALRM", 15: "TERM", 24: "XCPU", 25: "XFSZ", 31: "SYS",
+}  # fmt: skip
+"""The signals that end programs, by their number on Linux. An operator's system may use others."""
+_QUIET_SECONDS = 300
+"""The time without a restart after which a loop has ended, unless the loop is slower."""
+_FAILED_START_SECONDS = 15
+"""A restart this soon after the previous one means that the program exited while it started."""
+_FAST_GAP_SECONDS, _SLOW_GAP_SECONDS = 150, 3600
+"""The longest time between two restarts of a fast loop, and of a slow one."""
+_LOOP_LENGTH, _SLOW_ERROR_LOOP_LENGTH = 3, 5
+
+
+class Ending(Struct, frozen=True):
+    """How a container's program ended. `status` is None if nothing recorded it."""
+
+    status: int | None = None
+    out_of_memory: bool = False
+
+    @property
+    def signal_name(self) -> str | None:
+        """Return the name of the signal that ended the program, or None."""
+        name = _SIGNALS.get((self.status or 0) - SIGNAL_OFFSET)
+        return name and f"SIG{name}"
+
+    @property
+    def is_kill(self) -> bool:
+        return self.out_of_memory or self.signal_name is not None
+
+    def describe(self) -> str:
+        """Return a phrase such as `exited with status 137 (SIGKILL)`."""
+        words = ["exited"]
+        if self.status is not None:
+            words.append(f"with status {self.status}")
+        if self.signal_name:
+            words.append(f"({self.signal_name})")
+        if self.out_of_memory:
+            words.append("after running out of memory")
+        return " ".join(words) if words[1:] else "exited normally or was killed"
+
+
+class Restart(Struct, frozen=True):
+    """An automatic restart at a Unix `time`. `number` counts from the container's last requested start."""
+
+    number: int
+    time: int
+    ending: Ending
+
+
+class RestartTally(Struct, frozen=True):
+    """A container's restarts since its last requested start, and the time and `status` of the `last` one."""
+
+    count: int
+    last: int
+    oom_kills: int
+    status: int | None = None
+
+
+class ContainerRestarts(Struct, frozen=True):
+    """The latest `restarts` of a container, oldest first. In a loop, `lines` is its last run's output."""
+
+    assignment: str
+    container: str
+    restarts: tuple[Restart, ...]
+    is_loop: bool = False
+    lines: tuple[str, ...] = ()
+
+    @property
+    def tally(self) -> RestartTally:
+        last = self.restarts[-1]
+        oom_kills = sum(each.ending.out_of_memory for each in self.restarts)
+        return RestartTally(last.number, last.time, oom_kills, last.ending.status)
+
+
+def are_recent(restarts: Sequence[Restart], now: int) -> bool:
+    """Return whether to report the restarts. Times from a clock that ran far ahead do not count."""
+    return bool(restarts) and -_QUIET_SECONDS < now - restarts[-1].time < REMEMBERED_SECONDS
+
+
+def keeps_restarting(restarts: Sequence[Restart], within: int, now: int) -> bool:
+    """Return whether a container is in a restart loop. `within` is its health timeout in seconds.
+
+    A program may exit a few times while its database starts, so its own exits count later than kills do.
+    """
+    kills = [each.time for each in restarts if each.ending.is_kill]
+    errors = [each.time for each in restarts if each.ending.status != 0]
+    return (
+        _is_slow_loop(kills, _LOOP_LENGTH, now)
+        or _is_slow_loop(_last_of_each_burst(errors), _SLOW_ERROR_LOOP_LENGTH, now)
+        or _is_fast_loop([each.time for each in restarts], within, now)
+    )
+
+
+def _is_slow_loop(times: Sequence[int], length: int, now: int) -> bool:
+    """Return whether `length` restarts followed each other, and the next one is not long overdue."""
+    series = _last_series(times, _SLOW_GAP_SECONDS)
+    return len(series) >= length and now - series[-1] < max(_QUIET_SECONDS, 2 * (series[-1] - series[-2]))
+
+
+def _is_fast_loop(times: Sequence[int], within: int, now: int) -> bool:
+    """Return whether restarts have followed each other closely for longer than a start may take."""
+    series = _last_series(times, _FAST_GAP_SECONDS)
+    if len(series) < _LOOP_LENGTH or series[-1] - series[0] <= within:
+        return False
+    gap = max(series[-1] - series[-2], series[-2] - series[-3])
+    # A program that could not start has recovered as soon as one run outlasts the failed ones.
+    return now - series[-1] <= (gap if gap <= _FAILED_START_SECONDS else _QUIET_SECONDS)
+
+
+def _last_series(times: Sequence[int], max_gap: int) -> Sequence[int]:
+    """Return the times after the last gap that exceeds `max_gap`."""
+    starts = [index for index in range(1, len(times)) if times[index] - times[index - 1] > max_gap]
+    return times[max(starts, default=0) :]
+
+
+def _last_of_each_burst(times: Sequence[int]) -> list[int]:
+    return [*(time for time, later in pairwise(times) if later - time > _FAST_GAP_SECONDS), *times[-1:]]

@@ -1,0 +1,41 @@
+"""Which restarts are a loop, and when a loop has ended."""
+
+import pytest
+
+from gitmesh.core.model.restarts import Ending, Restart, are_recent, keeps_restarting
+
+KILLED, NO_MEMORY, ERROR, DONE = Ending(137), Ending(1, out_of_memory=True), Ending(1), Ending(0)
+
+
+def every(seconds, count, ending):
+    return [Restart(number, number * seconds, ending) for number in range(1, count + 1)]
+
+
+@pytest.mark.parametrize(
+    ("restarts", "quiet", "is_loop"),
+    [
+        pytest.param(every(23, 2, KILLED), 0, False, id="two kills"),
+        pytest.param(every(23, 3, KILLED), 0, True, id="three kills"),
+        pytest.param(every(23, 6, KILLED), 299, True, id="after the kills"),
+        pytest.param(every(23, 6, KILLED), 300, False, id="five minutes after the kills"),
+        pytest.param(every(1200, 3, NO_MEMORY), 1300, True, id="a leak"),
+        pytest.param(every(1200, 3, NO_MEMORY), 2400, False, id="a leak that has ended"),
+        pytest.param(every(7200, 9, KILLED), 0, False, id="rare kills"),
+        pytest.param(every(6, 20, ERROR), 0, False, id="waiting for a database"),
+        pytest.param(every(6, 40, ERROR), 5, True, id="never starting"),
+        pytest.param(every(6, 40, ERROR), 7, False, id="started at last"),
+        pytest.param(every(23, 7, ERROR), 299, True, id="errors"),
+        pytest.param(every(23, 7, DONE), 20, True, id="exiting normally"),
+        pytest.param(every(23, 7, ERROR), 301, False, id="five minutes after the errors"),
+        pytest.param(every(1200, 4, ERROR), 0, False, id="four slow errors"),
+        pytest.param(every(1200, 5, ERROR), 1300, True, id="five slow errors"),
+        pytest.param(every(1200, 50, DONE), 0, False, id="a worker that recycles itself"),
+    ],
+)
+def test_loops(restarts, quiet, is_loop):
+    assert keeps_restarting(restarts, 120, restarts[-1].time + quiet) is is_loop
+
+
+def test_restarts_are_forgotten_after_a_day_or_a_clock_correction():
+    restarts = every(10_000, 1, ERROR)
+    assert [are_recent(restarts, now) for now in (0, 9_990, 96_399, 96_400)] == [False, True, True, False]

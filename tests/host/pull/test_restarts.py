@@ -1,0 +1,125 @@
+"""Unrequested restarts reach status and metrics, with few pushes and in every format."""
+
+from __future__ import annotations
+
+import json
+from itertools import count
+
+import jsonschema_rs
+import pytest
+
+from gitmesh.app.status.mesh_status import fetch_with_reports
+from gitmesh.assets import asset
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.health import Health, HealthState
+from gitmesh.core.model.restarts import Ending, Restart
+from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.reporting.metrics import write_metrics
+from gitmesh.host.pull.steps import apply
+from tests.cli.mesh_setup import gitmesh
+from tests.host.pull.test_outcomes import MODULE, release
+from tests.host.pull.test_rollback import GreetingRuntime
+from tests.world import World
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G10")]
+REPORT = "refs/gitmesh/report/athens"
+HEALTHY = Health(HealthState.HEALTHY)
+PHASES = (HEALTHY, Health(HealthState.STARTING), Health(HealthState.UNHEALTHY, "", Reason.CONTAINER_ENDED))
+
+
+class RestartingRuntime(GreetingRuntime):
+    restarts: tuple[Restart, ...] = ()
+    phase = HEALTHY
+    requests = count(1)
+
+    def health(self, filled, container):
+        if (greeting := filled.containers[container].env.get("GREETING", "")).startswith("bad"):
+            return Health(HealthState.UNHEALTHY, "exited", Reason.CONTAINER_ENDED, (greeting,))
+        return self.phase if greeting else HEALTHY
+
+    def unrequested_restarts(self, filled, container):
+        return self.restarts if filled.id == "web@athens" else ()
+
+    def exit_lines(self, filled, container):
+        return (f"GET /{'a' * next(self.requests)}",)
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    monkeypatch.setattr(apply, "create_runtime", lambda root, *_: RestartingRuntime(root))
+    monkeypatch.setattr(RestartingRuntime, "restarts", ())
+    monkeypatch.setattr(RestartingRuntime, "phase", HEALTHY)
+    made = World.begin(tmp_path)
+    monkeypatch.setattr("time.time", lambda: made.now)
+    made.write("assignments/athens/web.yaml", "")
+    return made
+
+
+def kill(world, times):
+    """Kill the container every 23 seconds, and then pull."""
+    for _ in range(times):
+        number = len(RestartingRuntime.restarts) + 1
+        RestartingRuntime.restarts += (Restart(number, world.pass_time(23), Ending(137, number == 2)),)
+    return world.pull("athens")
+
+
+def status(world):
+    """Return the exit code, the causes and the assignment's entry."""
+    done = gitmesh("status", "web", "--format", "json", "--repo", world.mesh)
+    found = json.loads(done.stdout)
+    jsonschema_rs.validate(json.loads((asset("schemas") / "status.json").read_text()), found)
+    causes = [(each["reason"], each["severity"]) for each in found["causes"]]
+    return done.exit_code, causes, found["nodes"][0]["assignments"]["web@athens"]
+
+
+def test_one_restart_is_a_note_and_a_loop_is_a_failure_that_ends(world, tmp_path):
+    release(world, "good")
+    kill(world, 1)
+    code, causes, entry = status(world)
+    assert (code, causes, entry["state"]) == (0, [], "applied") and "SIGKILL" in str(entry["remarks"])
+
+    pulled = kill(world, 2)
+    code, causes, entry = status(world)
+    assert (code, causes, entry["state"]) == (1, [("container-ended", "failed")], "failed")
+    figures = {"count": 3, "last": world.now, "exit-code": 137, "signal": "SIGKILL", "oom-kills": 1}
+    assert entry["restarts"] == {"web": figures}
+
+    for result in (pulled, PullResult("athens")):  # a glance repeats the figures
+        write_metrics(tmp_path / "metrics", result, 0, world.now)
+        metric = 'gitmesh_container_restarts{assignment="web@athens",container="web"} 3'
+        assert (tmp_path / "metrics").read_text().splitlines().count(metric) == 1
+
+    later = world.pull("athens", world.pass_time(300))
+    assert not later.failed and "web@athens" not in {each.subject for each in later.conditions}
+    assert "SIGKILL" not in str(world.pull("athens", world.pass_time(86_400)).remarks)
+
+
+def test_a_lasting_loop_is_not_pushed_at_every_pull(world):
+    release(world, "good")
+    kill(world, 21)
+    before = world.refs(REPORT)
+    for RestartingRuntime.phase in PHASES * 2:
+        assert kill(world, 3).failed
+    assert world.refs(REPORT) == before
+
+
+@pytest.mark.parametrize("named", ["0.1.0", "0.4.0"])
+def test_older_formats_get_no_new_key(world, named):
+    if named == "0.1.0":
+        world.name_first_release()
+    else:
+        world.edit("mesh.yaml", ["gitmesh"], named)
+    release(world, "good")
+    kill(world, 3)
+    report = fetch_with_reports(world.mesh, None).last_report("athens")
+    assert report.restarts is None and "SIGKILL" in report.failed[0].message
+
+
+def test_a_rollback_keeps_quoting_the_version_that_failed(world):
+    release(world, "good")
+    world.write("modules/web/module.yaml", MODULE % ("a" * 64, "bad"))
+    release(world)
+    RestartingRuntime.phase = Health(HealthState.UNHEALTHY, "exited", Reason.CONTAINER_ENDED, ("good",))
+    for _ in range(2):
+        quoted = {each.reason: each.lines for each in world.pull("athens", world.pass_time(10)).conditions}
+        assert quoted[Reason.ROLLED_BACK] == ("bad",)
