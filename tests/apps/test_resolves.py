@@ -43,6 +43,8 @@ def assign(assignments: dict[str, Any], module: str, with_optional: bool = False
     }
     if any("host" in job for job in definition.get("jobs", {}).values()):
         assignments[module]["grants"] = ["host-job"]
+    if module == "alerts":  # each of its destinations is optional, but it needs one
+        values |= {"email": _EXAMPLES["email"], "server": _EXAMPLES["hostname"]}
     if "edge-certificate" in definition.get("provides", ()):
         assign(assignments, providers()["route"])
     for name, requirement in definition.get("requires", {}).items():

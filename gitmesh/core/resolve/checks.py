@@ -14,6 +14,7 @@ from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell
+from gitmesh.core.resolve.alert_checks import check_alert_destinations
 from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.backup_checks import check_backup_exclusions
 from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
@@ -250,6 +251,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     check_facts,
     check_environments,
     check_settings,
+    check_alert_destinations,
     check_image_overrides,
     check_routes,
     check_edge_certificates,

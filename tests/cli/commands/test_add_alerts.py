@@ -273,6 +273,21 @@ def test_incomplete_options_write_nothing(mesh, options):
     assert (git(mesh.mesh, "rev-parse", "HEAD"), git(mesh.mesh, "status", "--short")) == (head, "")
 
 
+def test_incomplete_destination_is_refused(world):
+    def refused(values):
+        assignment = f"grants: [host-job]\nvalues: {{{values}}}\n".encode()
+        files = bundled_module("alerts") | {"assignments/athens/alerts.yaml": assignment}
+        refusals = open_mesh(world.mesh).with_files(files).resolve()[1]
+        return [(each.code, each.subject.removeprefix("alerts@athens.")) for each in refusals]
+
+    account = "email: a@example.org, server: example.org"
+    assert refused("port: 25") == [(Code.VALUE_MISSING, "email")]
+    assert refused("email: nobody") == [(Code.VALUE_TYPE, "email")]
+    assert refused("email: a@example.org") == [(Code.VALUE_MISSING, "server")]
+    assert refused(f"{account}, user: ada") == [(Code.HANDED_MISSING, "password")]
+    assert refused(account) == []
+
+
 def test_older_format_must_be_upgraded_first(mesh):
     mesh.edit("mesh.yaml", ["gitmesh"], "0.4.0")
     mesh.commit_push()

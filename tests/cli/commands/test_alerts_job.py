@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 SPARTA, DELPHI, SITE = "127.0.0.12", "127.0.0.13", "https://git.example.org"
 SITE_FAILS, SPARTA_DOWN = "incident: sites:gitea@athens (outage)", "incident: sparta (down)"
+MAIL = "{email: ops@example.org, server: localhost}"
 GIT_HOST = "holds: [mesh-git]\nplace: {repo: /srv/git/hellas.git, ssh: /srv/git/.ssh}\n"
 
 
@@ -76,7 +77,7 @@ def watch(world, tmp_path, monkeypatch):
     monkeypatch.setattr("time.time", lambda: float(world.now))
     for path, blob in bundled_module("alerts").items():
         world.write(path, blob.decode())
-    world.write("assignments/athens/alerts.yaml", "grants: [host-job]\n")
+    world.write("assignments/athens/alerts.yaml", f"grants: [host-job]\nvalues: {MAIL}\n")
     for key in ("origin", "mailbox"):
         world.edit("mesh.yaml", [key], world.origin)
     with (
@@ -86,7 +87,7 @@ def watch(world, tmp_path, monkeypatch):
     ):
         made = Watch(world, network, hook, beat, {})
         made.deploy()
-        made.environment = job_environment(world)
+        made.environment = job_environment(world) | {"ALERTS_EMAIL": ""}
         for name, server in (("WEBHOOK", hook), ("HEARTBEAT", beat)):
             (tmp_path / name).write_text(server.url)
             made.environment[f"ALERTS_{name}_FILE"] = str(tmp_path / name)
