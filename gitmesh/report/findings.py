@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.report.causes import Cause, subject_node
-from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, AlertFinding
+from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, UNWATCHED, AlertFinding
 from gitmesh.report.notices import is_expected
 from gitmesh.report.overview import Overview, describe_cause, suggested_commands
 from gitmesh.report.status import MeshStatus
@@ -24,7 +24,10 @@ _DEPLOYING = (
     *IN_PROGRESS_REASONS,
 )
 """The waits during which a site may be down. The reports tell if one takes too long."""
-_SILENCE = (Reason.NODE_SILENT, Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT, Reason.AWAITS_PULL)
+_SILENCE = (
+    *(Reason.NODE_SILENT, Reason.NODE_UNREPORTED, Reason.NODE_UNREACHABLE),
+    *(Reason.TUNNEL_SILENT, Reason.AWAITS_PULL),
+)
 _UPDATE_FAILED = (
     *(Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE, Reason.APPLY_FAILED),
     *(Reason.VALUE_WITHHELD, Reason.PROVIDER_REFUSED),
@@ -34,6 +37,8 @@ _HARMLESS_TO_SITES = (*BACKUP_REASONS, Reason.JOB_FAILED, Reason.AWAITS_ROLLOUT,
 _SEEN_FROM_OUTSIDE = (Reason.BACKEND_DOWN, Reason.PORT_UNREACHABLE, Reason.AWAITS_CERTIFICATE)
 _JOB_PATIENCE_SECONDS = 400
 """A job that failed during a reboot stays failed until its next run. Bundled jobs run every five minutes."""
+_FIRST_RESPONSE_SECONDS = 600
+"""A new node or site takes several pulls to respond. Meanwhile, the reports may tell why it does not."""
 _SILENT, _OUTAGE, _UPDATE = "silent", "outage", "update"
 
 
@@ -109,6 +114,32 @@ def site_findings(
             commands=(f"gitmesh logs {service if failure.has_response else site.edge}",),
             patience=None if sites_of(service) in busy else THREE_RUNS_SECONDS,
             sites=tuple(each.url for each in failed),
+        )
+
+
+def unwatched_node_finding(node: str, own_node: str, ports: Iterable[int]) -> AlertFinding:
+    return AlertFinding(
+        subject=node,
+        kind=UNWATCHED,
+        text=f"{node} has never responded to {own_node}; unless it is down, let {own_node} connect to one of "
+        f"its TCP ports {', '.join(map(str, ports))}, or an outage may go unnoticed for 80 minutes",
+        commands=(f"gitmesh status {node}",),
+        patience=_FIRST_RESPONSE_SECONDS,
+    )
+
+
+def unwatched_site_findings(
+    sites: Collection[WatchedSite], own_node: str, busy: Collection[str]
+) -> Iterator[AlertFinding]:
+    """Yield a finding for each service with `sites` that have never responded."""
+    for service, edge in {each.service: each.edge for each in sites}.items():
+        urls = join_with_and([each.url for each in sites if each.service == service])
+        yield AlertFinding(
+            subject=sites_of(service),
+            kind=UNWATCHED,
+            text=f"{own_node} has never had a response from {urls}, so it cannot watch {service}",
+            commands=(f"gitmesh logs {edge}",),
+            patience=None if sites_of(service) in busy else _FIRST_RESPONSE_SECONDS,
         )
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.report.notices import NOTICE_TIMING, OpenProblems
+from gitmesh.report.notices import NOTICE_TIMING, UNWATCHED_KEY, OpenProblems
 from gitmesh.report.wording import join_with_and
 
 THREE_RUNS_SECONDS = 100
@@ -22,6 +22,8 @@ _SAME_ONSET_SECONDS = 300
 """The longest time between the symptoms of one failure."""
 DOWN = "down"
 """The kind of finding for a node that does not respond to probes."""
+UNWATCHED = "unwatched"
+"""The kind of finding for a target that has never responded. A firewall may hide it: it has no reminders."""
 _KEY_PREFIX = "incident: "
 
 
@@ -46,6 +48,8 @@ class AlertFinding(Struct, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
+        if self.kind == UNWATCHED:
+            return f"{UNWATCHED_KEY}{self.subject}"
         return f"{_KEY_PREFIX}{self.subject} ({self.kind})"
 
 

@@ -22,8 +22,8 @@ from gitmesh.report.status import MeshStatus
 from gitmesh.report.wording import in_utc
 
 _EXPIRES = "expires: "
-TEST_KEY = "test: "
-NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=(_EXPIRES, TEST_KEY))
+TEST_KEY, UNWATCHED_KEY = "test: ", "unwatched: "
+NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=(_EXPIRES, TEST_KEY, UNWATCHED_KEY))
 """A problem counts as resolved only after ten minutes, so a flapping problem sends one message."""
 _MAX_MESSAGE_BYTES = 1800
 """Discord rejects more than 2,000 characters, and ntfy more than 4,096 bytes."""

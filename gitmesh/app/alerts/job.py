@@ -26,11 +26,10 @@ from gitmesh.app.status.query import read_status, status_errors
 from gitmesh.app.status.webhook import request_url
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.report import findings
-from gitmesh.report.incidents import SETTLING_SECONDS, AlertFinding, Sighting, open_incidents, track
+from gitmesh.report.incidents import SETTLING_SECONDS, UNWATCHED, AlertFinding, Sighting, open_incidents, track
 from gitmesh.report.notices import TEST_KEY, OpenProblems, problems_in
 from gitmesh.report.overview import Overview
 from gitmesh.report.watchlist import Watchlist, build_watchlist
-from gitmesh.report.wording import join_with_and
 
 GIT_SECONDS = 35.0
 """How long a run waits for git. The probes run meanwhile, which leaves time to send within the minute."""
@@ -68,7 +67,7 @@ def run_alerts(root: Path, history: Path, environment: Mapping[str, str]) -> Run
             memory = _observe(root, node, _load(folder / MEMORY), relearn=not history.exists())
             fsops.write(folder / MEMORY, msgspec.json.encode(memory), 0o600)
             errors = _send(settings, _problems(memory, node), history, memory.ran)
-            outcome = RunOutcome(errors, list(_unwatched(memory, node)))
+            outcome = RunOutcome(errors, _unwatched(memory))
             fsops.write(folder / LAST_RUN, msgspec.json.encode(outcome), 0o600)
     return outcome
 
@@ -136,7 +135,12 @@ def _findings(
     if _uptime() < SETTLING_SECONDS:
         busy.add(node)
     failed = results.failed_sites(baseline, watched)
-    yield from findings.site_findings(watched, failed, watched.failing_with(busy))
+    starting = watched.failing_with(busy)
+    yield from findings.site_findings(watched, failed, starting)
+    for each in sorted(watched.nodes.keys() - baseline.nodes.keys()):
+        yield findings.unwatched_node_finding(each, node, NODE_PORTS)
+    unknown = [each for each in watched.sites if each.url not in baseline.sites]
+    yield from findings.unwatched_site_findings(unknown, node, starting)
 
 
 def _uptime() -> float:
@@ -162,13 +166,7 @@ def _send(settings: JobSettings, problems: OpenProblems, history: Path, now: int
     return [f"could not request the heartbeat URL: {failure.cause}"] if failure else []
 
 
-def _unwatched(memory: _Memory, node: str) -> Iterator[str]:
-    """Yield a note for the targets that have never responded, whose failure only the reports can show."""
-    if nodes := [each for each in memory.watched.nodes if each not in memory.baseline.nodes]:
-        ports = ", ".join(map(str, NODE_PORTS))
-        yield (
-            f"{node} has never had a response from {join_with_and(nodes)}, so an outage there may go "
-            f"unnoticed for 80 minutes; let {node} connect to one of the TCP ports {ports}"
-        )
-    if urls := [each.url for each in memory.watched.sites if each.url not in memory.baseline.sites]:
-        yield f"{node} cannot watch {join_with_and(urls)} until it gets a first response from there"
+def _unwatched(memory: _Memory) -> list[str]:
+    """Return a note for each target that has never responded."""
+    current = (each.finding for each in memory.sightings.values() if each.last == memory.ran)
+    return [each.text for each in current if each.kind == UNWATCHED]

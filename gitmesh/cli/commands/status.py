@@ -116,8 +116,6 @@ def _run_alerts_job(history: Path) -> None:
     from gitmesh.app.alerts.settings import RECONFIGURE
 
     outcome = run_alerts(Path("/"), history, os.environ)
-    for note in outcome.unwatched:
-        click.echo(f"warning: {note}", err=True)
     if outcome.errors:
         raise CommandError("\n".join(outcome.errors), RECONFIGURE)
 

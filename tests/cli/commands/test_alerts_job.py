@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from dataclasses import dataclass
 
@@ -213,6 +214,21 @@ def test_hidden_targets_are_named_instead_of_alerted(watch):
     assert "sparta" in note and watch.minutes(3) == [(["test: "], [])]
     watch.network.site_code = 502
     assert watch.minutes(3) == [([SITE_FAILS], [])]
+
+
+def test_targets_that_never_respond_are_reported_once(watch):
+    watch.network.dead.add(SPARTA)
+    watch.network.names.clear()
+    assert watch.minutes(1) == [(["test: "], [])]
+    watch.run(300)
+    assert watch.messages() == []
+    watch.run(300)
+    ((keys, _),) = watch.messages()
+    assert {"unwatched: sparta", "unwatched: sites:gitea@athens"} <= set(keys)
+    history = json.loads((watch.world.folder / "alerts/sent.json").read_text())
+    assert all(key.startswith(NOTICE_TIMING.once) for sent in history.values() for key in sent)
+    watch.network.dead.clear()
+    assert watch.resolution() == [([], ["unwatched: sparta"])]
 
 
 def test_name_that_stops_working_is_an_outage(started):
