@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.condition import BACKUP_REASONS, IN_PROGRESS_REASONS, Condition, Reason, Severity
 from gitmesh.core.model.ids import node_of
+from gitmesh.report.backups import backups_of
 from gitmesh.report.causes import Cause, subject_node
 from gitmesh.report.incidents import DOWN, THREE_RUNS_SECONDS, UNWATCHED, AlertFinding
 from gitmesh.report.notices import is_expected
@@ -37,6 +38,8 @@ _HARMLESS_TO_SITES = (*BACKUP_REASONS, Reason.JOB_FAILED, Reason.AWAITS_ROLLOUT,
 _SEEN_FROM_OUTSIDE = (Reason.BACKEND_DOWN, Reason.PORT_UNREACHABLE, Reason.AWAITS_CERTIFICATE)
 _JOB_PATIENCE_SECONDS = 400
 """A job that failed during a reboot stays failed until its next run. Bundled jobs run every five minutes."""
+_RESUME_SECONDS = 30
+"""How long after a backup's pause a site may take to respond again."""
 _FIRST_RESPONSE_SECONDS = 600
 """A new node or site takes several pulls to respond. Meanwhile, the reports may tell why it does not."""
 _SILENT, _OUTAGE, _UPDATE = "silent", "outage", "update"
@@ -85,12 +88,20 @@ def git_finding(watched: Watchlist, why: str, own_node: str) -> AlertFinding:
 
 
 def site_findings(
-    watched: Watchlist, failures: Mapping[WatchedSite, SiteFailure], busy: Collection[str]
+    watched: Watchlist,
+    failures: Mapping[WatchedSite, SiteFailure],
+    busy: Collection[str],
+    pausable: Collection[str],
 ) -> Iterator[AlertFinding]:
     """Yield a finding for each edge that serves none of its sites, then for each service with a failed site.
 
-    The `busy` subjects are starting or being deployed, so their findings need no alert yet.
+    The `busy` subjects are starting or being deployed, so their findings need no alert yet. A backup may
+    be pausing the `pausable` ones.
     """
+    patience: dict[str, int | None] = {
+        **dict.fromkeys(pausable, max(THREE_RUNS_SECONDS, watched.max_pause + _RESUME_SECONDS)),
+        **dict.fromkeys(busy),
+    }
     for edge in sorted({each.edge for each in failures}):
         sites = [each for each in watched.sites if each.edge == edge]
         if len(sites) > 1 and all(each in failures and not failures[each].has_response for each in sites):
@@ -100,7 +111,7 @@ def site_findings(
                 kind="sites",
                 text=f"no site of {edge} responds: {failures[sites[0]].why}",
                 commands=(f"gitmesh logs {edge}", f"gitmesh doctor  # as root on {node_of(edge)}"),
-                patience=None if edge in busy else THREE_RUNS_SECONDS,
+                patience=patience.get(edge, THREE_RUNS_SECONDS),
                 explains=affected,
                 may_explain=affected,
             )
@@ -112,7 +123,7 @@ def site_findings(
             kind=_OUTAGE,
             text="; ".join(f"{each.url} of {service} fails: {why.why}" for each, why in failed.items()),
             commands=(f"gitmesh logs {service if failure.has_response else site.edge}",),
-            patience=None if sites_of(service) in busy else THREE_RUNS_SECONDS,
+            patience=patience.get(sites_of(service), THREE_RUNS_SECONDS),
             sites=tuple(each.url for each in failed),
         )
 
@@ -146,6 +157,12 @@ def unwatched_site_findings(
 def deploying(status: MeshStatus) -> set[str]:
     """Return the nodes and services that are in an ordinary step of a deployment or start."""
     return {each.subject for node in status.nodes for each in node.conditions if _is_deploying(each)}
+
+
+def backing_up(status: MeshStatus) -> set[str]:
+    """Return the services whose backup is due or running. No report shows the pause, which blocks pulls."""
+    sets = backups_of(status).sets
+    return {name for name, each in sets.items() if each.progress or 0 < each.due <= status.now}
 
 
 def _is_deploying(condition: Condition) -> bool:

@@ -10,6 +10,7 @@ from gitmesh.core.model.behind_proxy import proxy_ranges
 from gitmesh.core.model.condition import MAIN, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.schedule import seconds
 from gitmesh.report.status import STOPPED, MeshStatus
 
 GIT = "git:"
@@ -26,11 +27,15 @@ class WatchedSite(Struct, frozen=True):
 
 
 class Watchlist(Struct, frozen=True):
-    """The addresses of the other `nodes`, the `sites`, and each subject's direct `dependents`."""
+    """The addresses of the other `nodes`, the `sites`, and each subject's direct `dependents`.
+
+    `max_pause` is the number of seconds for which a backup may pause a service.
+    """
 
     nodes: Mapping[str, str] = field(default_factory=dict)
     sites: tuple[WatchedSite, ...] = ()
     dependents: Mapping[str, list[str]] = field(default_factory=dict)
+    max_pause: int = 0
 
     def failing_with(self, subjects: Iterable[str]) -> frozenset[str]:
         """Return the subjects and everything that cannot work without them."""
@@ -62,7 +67,9 @@ def build_watchlist(status: MeshStatus, mesh: Mesh, own_node: str) -> Watchlist:
         for url in status.services[service].urls
     ]
     others = [each.node for each in active if each.node != own_node and each.node in mesh.nodes]
-    return Watchlist({name: mesh.nodes[name].address for name in others}, tuple(sites), graph.dependents)
+    addresses = {name: mesh.nodes[name].address for name in others}
+    max_pause = seconds(mesh.backup.max_pause) if mesh.backup else 0
+    return Watchlist(addresses, tuple(sites), graph.dependents, max_pause)
 
 
 def _dependents(status: MeshStatus, mesh: Mesh) -> dict[str, list[str]]:

@@ -136,7 +136,8 @@ def _findings(
         busy.add(node)
     failed = results.failed_sites(baseline, watched)
     starting = watched.failing_with(busy)
-    yield from findings.site_findings(watched, failed, starting)
+    pausable = watched.failing_with(findings.backing_up(status) if status else ())
+    yield from findings.site_findings(watched, failed, starting, pausable)
     for each in sorted(watched.nodes.keys() - baseline.nodes.keys()):
         yield findings.unwatched_node_finding(each, node, NODE_PORTS)
     unknown = [each for each in watched.sites if each.url not in baseline.sites]

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.alerts import job
 from gitmesh.app.errors import CommandError
+from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.report.notices import NOTICE_TIMING
 from tests.cli.commands.alert_setup import Network, job_environment, simulated_network
@@ -229,6 +230,18 @@ def test_targets_that_never_respond_are_reported_once(watch):
     assert all(key.startswith(NOTICE_TIMING.once) for sent in history.values() for key in sent)
     watch.network.dead.clear()
     assert watch.resolution() == [([], ["unwatched: sparta"])]
+
+
+@pytest.mark.parametrize(("due_in", "quiet_minutes"), [(0, 4), (3600, 2)])
+def test_due_backup_may_pause_a_site(started, monkeypatch, due_in, quiet_minutes):
+    build = job.build_watchlist
+    monkeypatch.setattr(job, "build_watchlist", lambda *given: replace(build(*given), max_pause=180))
+    mail, now = ReportMailbox(started.world), started.world.now
+    backups = BackupReport({"gitea@athens": BackupStatus(due=now + due_in)})
+    mail.send("athens", replace(mail.report("athens"), backups=backups))
+    started.network.site_code = 503
+    assert started.minutes(quiet_minutes) == []
+    assert started.minutes(1) == [([SITE_FAILS], [])]
 
 
 def test_name_that_stops_working_is_an_outage(started):
