@@ -35,11 +35,14 @@ _context = cache(tls_context)
 
 
 class Approach(IntEnum):
-    """A way to request a site. The first is a visitor's."""
+    """A way to request a site. The first is a visitor's.
+
+    Verified ones come first, because a router without hairpin NAT may serve its own page under the name.
+    """
 
     NAME = 0
-    NAME_UNVERIFIED = 1
-    EDGE = 2
+    EDGE = 1
+    NAME_UNVERIFIED = 2
     EDGE_UNVERIFIED = 3
 
     @property
@@ -107,10 +110,10 @@ def probe(watched: Watchlist, known: Mapping[str, Approach]) -> ProbeResults:
 
 def _visit(site: WatchedSite, worst: Approach) -> Visit:
     """Request the front page. A redirect or a 4xx status, such as a demand to sign in, is a success."""
-    url, why, is_untrusted = urlsplit(site.url), "", False
+    url, why, untrusted = urlsplit(site.url), "", set[str]()
     for approach in Approach:
-        host = url.netloc if approach < Approach.EDGE else site.address
-        if approach > worst or not host or not (approach.is_verified or is_untrusted):
+        host = url.netloc if approach in (Approach.NAME, Approach.NAME_UNVERIFIED) else site.address
+        if approach > worst or not host or not (approach.is_verified or host in untrusted):
             continue
         try:
             context = _context(verified=approach.is_verified)
@@ -118,9 +121,10 @@ def _visit(site: WatchedSite, worst: Approach) -> Visit:
                 host, url.netloc, url.path, context, _REQUEST_SECONDS, agent=USER_AGENT
             ).status
         except ssl.SSLCertVerificationError as error:
-            why, is_untrusted = f"its certificate is invalid: {error.verify_message}", True
+            why = f"its certificate is invalid: {error.verify_message}"
+            untrusted.add(host)
         except (OSError, HTTPException, ValueError) as error:
-            why, is_untrusted = _describe_error(error), False
+            why = _describe_error(error)
         else:
             is_failed = code >= HTTPStatus.INTERNAL_SERVER_ERROR
             return Visit(approach, SiteFailure(f"HTTP {code}", has_response=True) if is_failed else None)

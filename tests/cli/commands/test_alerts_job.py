@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import json
+import ssl
 import threading
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.app.alerts import job
+from gitmesh.app.alerts import job, probes
 from gitmesh.app.errors import CommandError
 from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.report.notices import NOTICE_TIMING
+from gitmesh.report.watchlist import WatchedSite, Watchlist
 from tests.cli.commands.alert_setup import Network, job_environment, simulated_network
 from tests.cli.commands.test_status import ReportMailbox
 from tests.cli.mesh_setup import gitmesh
@@ -242,6 +245,21 @@ def test_due_backup_may_pause_a_site(started, monkeypatch, due_in, quiet_minutes
     started.network.site_code = 503
     assert started.minutes(quiet_minutes) == []
     assert started.minutes(1) == [([SITE_FAILS], [])]
+
+
+def test_router_that_answers_for_the_name_hides_no_outage(monkeypatch):
+    def request_page(host, _name, _path, context, *_, **__):
+        if host == DELPHI:
+            return SimpleNamespace(status=502)
+        if context.check_hostname:
+            error = ssl.SSLCertVerificationError()
+            error.verify_message = "self-signed certificate"
+            raise error
+        return SimpleNamespace(status=200)
+
+    monkeypatch.setattr(probes, "request_page", request_page)
+    site = WatchedSite(SITE, "gitea@athens", "caddy@delphi", DELPHI)
+    assert probes.probe(Watchlist(sites=(site,)), {}).sites[site].failure.has_response
 
 
 def test_name_that_stops_working_is_an_outage(started):
