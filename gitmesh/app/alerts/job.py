@@ -33,6 +33,8 @@ from gitmesh.report.watchlist import Watchlist, build_watchlist
 
 GIT_SECONDS = 35.0
 """How long a run waits for git. The probes run meanwhile, which leaves time to send within the minute."""
+_FIRST_CLONE_SECONDS = 120.0
+"""The wait while there is nothing to probe yet. A clone that is cut off starts again from the beginning."""
 
 
 class _Memory(Struct, frozen=True):
@@ -81,7 +83,8 @@ def _load(file: Path) -> _Memory:
 
 def _observe(root: Path, node: str, before: _Memory, *, relearn: bool) -> _Memory:
     """Read git while probing the last known targets, and return the updated memory."""
-    now, deadline = int(time.time()), time.monotonic() + GIT_SECONDS
+    limit = _FIRST_CLONE_SECONDS if before.watched == Watchlist() else GIT_SECONDS
+    now, deadline = int(time.time()), time.monotonic() + limit
     pending = in_background(partial(_read_git, root, node))
     known = {} if relearn else before.baseline.sites
     results = probe(before.watched, known)
@@ -104,7 +107,7 @@ def _await_reading(pending: Future[_Reading], deadline: float, last_known: Watch
     try:
         return pending.result(max(0, deadline - time.monotonic()))
     except TimeoutError:
-        return _Reading(last_known, error=f"no response within {GIT_SECONDS:g} seconds")
+        return _Reading(last_known, error="the git host did not respond in time")
     except CommandError as error:
         return _Reading(last_known, error=error.message)
     except OSError as error:

@@ -262,6 +262,12 @@ def test_router_that_answers_for_the_name_hides_no_outage(monkeypatch):
     assert probes.probe(Watchlist(sites=(site,)), {}).sites[site].failure.has_response
 
 
+def test_first_clone_may_be_slow(watch, monkeypatch):
+    monkeypatch.setattr(job, "GIT_SECONDS", 0)
+    watch.run()
+    assert watch.network.agents, "the job has learned the sites"
+
+
 def test_name_that_stops_working_is_an_outage(started):
     started.network.names.remove("git.example.org")
     assert started.minutes(3) == [([SITE_FAILS], [])]
