@@ -102,7 +102,7 @@ def trusting(authority: str) -> ssl.SSLContext:
     """Return a context that verifies servers against the public authorities and the PEM text `authority`."""
     context = ssl.create_default_context()
     if authority.strip():
-        context.load_verify_locations(cadata=authority)
+        context.load_verify_locations(cadata=authority.encode("ascii", "replace").decode())
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # private certificates often lack key identifiers
     return context
 

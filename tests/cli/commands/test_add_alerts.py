@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from gitmesh.app.add.alerts import AlertSetup
 from gitmesh.app.alerts.settings import read_settings
 from gitmesh.app.edits.assign import AssignOptions
-from gitmesh.app.status.webhook import request_url
+from gitmesh.app.status.webhook import request_url, trusting
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.commands import start
 from gitmesh.core.model.notices import DueNotices, NoticeHistory
@@ -286,6 +286,10 @@ def test_incomplete_destination_is_refused(world):
     assert refused("email: a@example.org") == [(Code.VALUE_MISSING, "server")]
     assert refused(f"{account}, user: ada") == [(Code.HANDED_MISSING, "password")]
     assert refused(account) == []
+
+
+def test_authority_may_have_comments_in_any_language(network):
+    assert trusting(f"# Zürich\n{network.certificate.read_text()}").cert_store_stats()["x509"]
 
 
 def test_older_format_must_be_upgraded_first(mesh):
