@@ -26,7 +26,14 @@ from gitmesh.app.status.query import read_status, status_errors
 from gitmesh.app.status.webhook import request_url
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.report import findings
-from gitmesh.report.incidents import SETTLING_SECONDS, UNWATCHED, AlertFinding, Sighting, open_incidents, track
+from gitmesh.report.incidents import (
+    SETTLING_SECONDS,
+    UNWATCHED,
+    AlertFinding,
+    Sighting,
+    open_incidents,
+    track,
+)
 from gitmesh.report.notices import TEST_KEY, OpenProblems, problems_in
 from gitmesh.report.overview import Overview
 from gitmesh.report.watchlist import Watchlist, build_watchlist
