@@ -129,6 +129,8 @@ def _find_leader(sighting: Sighting, sightings: Sightings, now: int) -> str:
 
 def _is_related(sighting: Sighting, alerted: Sighting) -> bool:
     """Return whether an earlier alert covers `sighting`. A dead node is news after any other alert."""
+    if alerted.finding.kind == UNWATCHED:
+        return False
     is_cause = _began_together(sighting, alerted) and alerted.finding.subject in sighting.finding.may_explain
     return _is_explained(sighting, alerted) or (is_cause and sighting.finding.kind != DOWN)
 
