@@ -146,6 +146,7 @@ _VALUES: dict[str, object] = {
 @cache
 def _values_by_module() -> dict[str, dict[str, object]]:
     return {
+        "app/add/alerts.py": {"unit": "hellas.alerts.watch.job.service", "waited": 30},
         "app/nodes/dns_challenge.py": {"account.provider": "hetzner"},
         "app/nodes/install.py": {"missing": ["podman", "nftables"]},
         "app/nodes/ufw.py": {"wireguard_port": 51820},
