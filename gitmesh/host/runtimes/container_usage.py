@@ -12,6 +12,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.live_usage import ContainerUsage
 from gitmesh.host.runtimes.podman_state import PodmanContainer, UnitState, known_units, list_containers
 from gitmesh.host.runtimes.process_usage import KernelUsage
+from gitmesh.host.runtimes.restart_log import restart_counts
 from gitmesh.host.runtimes.slots import declared_name, slots_of
 from gitmesh.host.runtimes.units import MeshOwner
 
@@ -26,17 +27,14 @@ def container_usage(declaration: Declaration, slots: Mapping[str, Mapping[str, s
     """
     running = [each for each in list_containers(declaration.mesh) if each.runs or each.paused]
     units = known_units(declaration.name)
-    found = [*measure_running(running, units), *absent_containers(declaration, slots, running, units)]
+    restarts = restart_counts(units)
+    absent = absent_containers(declaration, slots, running, units, restarts)
+    found = [*measure_running(running, restarts), *absent]
     return sorted(found, key=lambda each: (each.assignment, each.container, each.slot or ""))
 
 
-def restart_count(units: Mapping[str, UnitState], name: str) -> int:
-    """Return how often the container with the podman name `name` was restarted without a request."""
-    return units.get(f"{name}.service", _NO_UNIT).restarts
-
-
 def measure_running(
-    running: Sequence[PodmanContainer], units: Mapping[str, UnitState]
+    running: Sequence[PodmanContainer], restarts: Mapping[str, int]
 ) -> Iterator[ContainerUsage]:
     """Yield the usage of each container, with its CPU time during one second."""
     kernel, start = KernelUsage(), time.monotonic()
@@ -51,7 +49,7 @@ def measure_running(
             cpu_percent=round(100 * max(0, later - earlier) / elapsed, 1),
             memory_bytes=memory,
             memory_limit_bytes=limit,
-            restarts=restart_count(units, each.name),
+            restarts=restarts.get(each.name, 0),
             uptime_seconds=max(0, int(time.time()) - each.since),
         )
 
@@ -61,6 +59,7 @@ def absent_containers(
     slots: Mapping[str, Mapping[str, str]],
     running: Sequence[PodmanContainer],
     units: Mapping[str, UnitState],
+    restarts: Mapping[str, int],
 ) -> Iterator[ContainerUsage]:
     """Yield the declared containers that do not run, and any slot that is between two starts."""
     owner = MeshOwner(declaration.mesh, declaration.name)
@@ -78,8 +77,7 @@ def absent_containers(
             if not states and (module_of(id_), container) not in served:
                 states[slots.get(id_, {}).get(container, container)] = "stopped" if spec.stopped else "down"
             for each, state in states.items():
-                restarts = restart_count(units, owner.unit(id_, each))
-                yield replace(_unmeasured(id_, each, state), restarts=restarts)
+                yield replace(_unmeasured(id_, each, state), restarts=restarts.get(owner.unit(id_, each), 0))
 
 
 def _unmeasured(assignment: str, name: str, state: str) -> ContainerUsage:

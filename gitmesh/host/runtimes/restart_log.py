@@ -6,7 +6,7 @@ restarts.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from gitmesh.core.model.restarts import Restart
 from gitmesh.host.runtimes.last_run import (
@@ -18,19 +18,19 @@ from gitmesh.host.runtimes.last_run import (
     query_journal,
     systemd_message_id,
 )
-from gitmesh.host.runtimes.podman_state import known_units
+from gitmesh.host.runtimes.podman_state import UnitState
 
 _MAX_ENTRIES = 600
 """Enough for about sixty restarts. systemd's counter stands in for earlier ones."""
 
 
-def restart_counts(mesh_name: str) -> dict[str, int]:
+def restart_counts(units: Mapping[str, UnitState]) -> dict[str, int]:
     """Return each container's restarts since its last requested start. Raises `ContainerError`.
 
     The keys are podman's names, such as `hellas.shop.web_a`. Containers without restarts may be absent.
     """
     counts = {}
-    for unit, state in known_units(mesh_name).items():
+    for unit, state in units.items():
         if state.restarts and (restarts := read_restarts(unit)):
             counts[unit.removesuffix(".service")] = restarts[-1].number
     return counts
@@ -46,7 +46,8 @@ def read_restarts(unit: str) -> tuple[Restart, ...]:
 def restarts_from_journal(entries: Sequence[JournalEntry]) -> tuple[Restart, ...]:
     """Return the restarts after the last requested start or stop in a unit's `entries`. Pure."""
     restarts: list[Restart] = []
-    run: list[JournalEntry] | None = None  # None while the entries begin in the middle of a run
+    # A full listing may begin anywhere. In a shorter one, rotation may have removed only the run's start.
+    run: list[JournalEntry] | None = [] if len(entries) < _MAX_ENTRIES else None
     count: int | None = None
     is_restarting = False
     for entry in entries:
@@ -61,7 +62,7 @@ def restarts_from_journal(entries: Sequence[JournalEntry]) -> tuple[Restart, ...
             run, is_restarting = [], True
         elif kind == STARTING:
             # The first start in a full listing may follow a restart that was cut off.
-            if not is_restarting and (run is not None or len(entries) < _MAX_ENTRIES):
+            if not is_restarting and run is not None:
                 restarts, count = [], 0
             run, is_restarting = [entry], False
         elif kind and entry.get("JOB_TYPE") == "stop":

@@ -73,8 +73,7 @@ def test_real_processes_without_a_cgroup() -> None:
     command = ["sh", "-c", '"$@"; true', "sh", sys.executable, "-S", "-c", child]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
         shell.stdout.readline()
-        units = {"hellas.shop.web_b.service": UnitState("active", 6)}
-        (found,) = measure_running([running("web_b", shell.pid)], units)
+        (found,) = measure_running([running("web_b", shell.pid)], {"hellas.shop.web_b": 6})
         shell.communicate()
     assert (found.container, found.slot, found.restarts) == ("web", "b", 6)
     assert 64 < found.memory_bytes >> 20 < 100 and found.cpu_percent > 0 and found.uptime_seconds >= 100
@@ -87,10 +86,11 @@ def test_containers_that_do_not_run_are_listed_with_their_restarts() -> None:
     declaration = Declaration(mesh="", name="hellas", node="athens", address="", root="", assignments=specs)
     units = {f"hellas.shop.{each}.service": UnitState("activating", 4) for each in ("web_b", "cron")}
     slots = {"shop@athens": {"web": "web_a", "api": "api_b", "ok": "ok_a"}}
-    found = absent_containers(declaration, slots, [running("web_a"), running("ok_a")], units)
+    restarts = {"hellas.shop.web_b": 3}  # systemd also counts the starts that podman refused
+    found = absent_containers(declaration, slots, [running("web_a"), running("ok_a")], units, restarts)
     assert {(each.container, each.slot, each.state, each.restarts) for each in found} == {
-        ("web", "b", "starting", 4),
+        ("web", "b", "starting", 3),
         ("api", "b", "down", 0),
-        ("cron", None, "starting", 4),
+        ("cron", None, "starting", 0),
         ("old", None, "stopped", 0),
     }

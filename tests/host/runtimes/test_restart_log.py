@@ -49,3 +49,7 @@ def test_the_count_continues_beyond_the_entries_that_are_read():
     for shift in range(3):
         window = entries[-restart_log._MAX_ENTRIES - shift : len(entries) - shift]
         assert found(*window)[-1] == (499 if shift == 2 else 500, Ending(1))
+
+
+def test_a_crash_counts_although_the_start_has_left_the_journal():
+    assert found(exits(2), *restarted(1)) == [(1, Ending(2))]
