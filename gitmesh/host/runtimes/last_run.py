@@ -22,6 +22,8 @@ _MAX_ENTRIES = 200
 """Enough entries to reach the finished run behind a verbose run that has just started."""
 _MAX_TRACE_ENTRIES = 10_000
 """Enough entries to reach the message before a stack trace of all threads. journald drops a longer burst."""
+_MAX_LINE_LENGTH = 8192
+"""Longer lines are not quoted, because searching them for secrets would take too long."""
 _FATAL_KILL_SECONDS = 60
 _OTHER_COMMAND = re.compile(r"Exec(?!Start$)")
 # Message IDs from systemd's catalogue.
@@ -43,7 +45,10 @@ _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 
 def last_run(unit: str) -> Health:
     """Return an unhealthy result that explains why a service is down. Raises `ContainerError`."""
-    return health_from_journal(_read_journal(unit), unit)
+    entries = _read_journal(unit)
+    if len(entries) == _MAX_ENTRIES and not _last_finished_run(entries):  # the next run has logged a lot
+        entries = query_journal(_MAX_TRACE_ENTRIES, *journal_matches([unit.removesuffix(".service")]))
+    return health_from_journal(entries, unit)
 
 
 def last_run_seconds(unit: str) -> int | None:
@@ -80,7 +85,9 @@ def current_lines(unit: str) -> tuple[str, ...]:
 
 
 def _last_messages(entries: Iterable[JournalEntry]) -> tuple[str, ...]:
-    return error_excerpt(line for each in entries for line in _message_text(each).splitlines())
+    # podman logs a long line in parts, and a secret that spans two of them would not be masked.
+    parts = (_message_text(each) + ("" if "CONTAINER_PARTIAL_MESSAGE" in each else "\n") for each in entries)
+    return error_excerpt(line for line in "".join(parts).splitlines() if len(line) <= _MAX_LINE_LENGTH)
 
 
 def _read_journal(unit: str) -> list[JournalEntry]:
