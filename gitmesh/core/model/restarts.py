@@ -20,6 +20,8 @@ _QUIET_SECONDS = 300
 """The time without a restart after which a loop has ended, unless the loop is slower."""
 _FAILED_START_SECONDS = 15
 """A restart this soon after the previous one means that the program exited while it started."""
+_BRIEF_OUTAGE_SECONDS = 80
+"""How long a program may keep exiting without a failure, as while its database's node reboots."""
 _FAST_GAP_SECONDS, _SLOW_GAP_SECONDS = 150, 3600
 """The longest time between two restarts of a fast loop, and of a slow one."""
 _LOOP_LENGTH, _SLOW_ERROR_LOOP_LENGTH = 3, 5
@@ -91,8 +93,8 @@ def are_recent(restarts: Sequence[Restart], now: int) -> bool:
     return bool(restarts) and -_QUIET_SECONDS < now - restarts[-1].time < REMEMBERED_SECONDS
 
 
-def keeps_restarting(restarts: Sequence[Restart], within: int, now: int) -> bool:
-    """Return whether a container is in a restart loop. `within` is its health timeout in seconds.
+def keeps_restarting(restarts: Sequence[Restart], now: int) -> bool:
+    """Return whether a container is in a restart loop.
 
     A program may exit a few times while its database starts, so its own exits count later than kills do.
     """
@@ -100,9 +102,15 @@ def keeps_restarting(restarts: Sequence[Restart], within: int, now: int) -> bool
     errors = [each.time for each in restarts if each.ending.status != 0]
     return (
         _is_slow_loop(kills, _LOOP_LENGTH, now)
-        or _is_slow_loop(_last_of_each_burst(errors), _SLOW_ERROR_LOOP_LENGTH, now)
-        or _is_fast_loop([each.time for each in restarts], within, now)
+        or _is_slow_loop(_last_of_each_burst(errors, _FAST_GAP_SECONDS), _SLOW_ERROR_LOOP_LENGTH, now)
+        or _is_fast_loop([each.time for each in restarts], now)
     )
+
+
+def next_restart_time(restarts: Sequence[Restart]) -> int | None:
+    """Return when the next restart is due if the last two were the start of a fast loop, or None."""
+    series = _last_series([each.time for each in restarts], _FAST_GAP_SECONDS)
+    return 2 * series[-1] - series[-2] if series[1:] else None
 
 
 def _is_slow_loop(times: Sequence[int], length: int, now: int) -> bool:
@@ -111,14 +119,16 @@ def _is_slow_loop(times: Sequence[int], length: int, now: int) -> bool:
     return len(series) >= length and now - series[-1] < max(_QUIET_SECONDS, 2 * (series[-1] - series[-2]))
 
 
-def _is_fast_loop(times: Sequence[int], within: int, now: int) -> bool:
-    """Return whether restarts have followed each other closely for longer than a start may take."""
+def _is_fast_loop(times: Sequence[int], now: int) -> bool:
+    """Return whether restarts have followed each other closely for longer than a brief outage."""
     series = _last_series(times, _FAST_GAP_SECONDS)
-    if len(series) < _LOOP_LENGTH or series[-1] - series[0] <= within:
-        return False
-    gap = max(series[-1] - series[-2], series[-2] - series[-3])
-    # A program that could not start has recovered as soon as one run outlasts the failed ones.
-    return now - series[-1] <= (gap if gap <= _FAILED_START_SECONDS else _QUIET_SECONDS)
+    if len(_last_of_each_burst(series, _FAILED_START_SECONDS)) >= _LOOP_LENGTH:
+        quiet = _QUIET_SECONDS
+    else:
+        # A program that could not start has recovered as soon as one run outlasts the failed ones.
+        series = _last_series(times, _FAILED_START_SECONDS)
+        quiet = max((later - time for time, later in pairwise(series[-_LOOP_LENGTH:])), default=0)
+    return bool(series) and series[-1] - series[0] > _BRIEF_OUTAGE_SECONDS and now - series[-1] <= quiet
 
 
 def _last_series(times: Sequence[int], max_gap: int) -> Sequence[int]:
@@ -127,5 +137,5 @@ def _last_series(times: Sequence[int], max_gap: int) -> Sequence[int]:
     return times[max(starts, default=0) :]
 
 
-def _last_of_each_burst(times: Sequence[int]) -> list[int]:
-    return [*(time for time, later in pairwise(times) if later - time > _FAST_GAP_SECONDS), *times[-1:]]
+def _last_of_each_burst(times: Sequence[int], max_gap: int) -> list[int]:
+    return [*(time for time, later in pairwise(times) if later - time > max_gap), *times[-1:]]

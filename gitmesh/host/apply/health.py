@@ -88,6 +88,6 @@ def sample_restarts(
                 if not are_recent(restarts, now):
                     continue
                 awaits_rollback = id_ in revertible and now - restarts[0].time < within
-                is_loop = keeps_restarting(restarts, within, now) and not awaits_rollback
+                is_loop = keeps_restarting(restarts, now) and not awaits_rollback
                 lines = runtime.exit_lines(filled, name) if is_loop else ()
                 yield ContainerRestarts(id_, declared_name(name), restarts, is_loop, lines)

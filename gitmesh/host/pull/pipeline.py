@@ -127,7 +127,8 @@ def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool)
         keep_connected(node.root, node.installed, node.now, git_failed=git_failed)
         if timed:
             must_relay = result.changed and has_confirmed_to_own_vault(node, newest)
-            schedule_extra_pulls(1 if must_relay else follow_up_delay(result.conditions, node.now))
+            delay = follow_up_delay(result.conditions, node.now, result.restarts or ())
+            schedule_extra_pulls(1 if must_relay else delay)
     hub = hub_snapshot(node, newest, result, work.provided.provision) if newest and work else None
     if newest and work and files and fetched.documents and is_idle(node, newest, result, files, hub):
         remotes, runtime = fetched.documents.remotes, work.applied.runtime

@@ -17,11 +17,17 @@ def every(seconds, count, ending):
         pytest.param(every(23, 2, KILLED), 0, False, id="two kills"),
         pytest.param(every(23, 3, KILLED), 0, True, id="three kills"),
         pytest.param(every(23, 6, KILLED), 299, True, id="after the kills"),
-        pytest.param(every(23, 6, KILLED), 300, False, id="five minutes after the kills"),
+        pytest.param(every(23, 6, KILLED), 301, False, id="five minutes after the kills"),
         pytest.param(every(1200, 3, NO_MEMORY), 1300, True, id="a leak"),
         pytest.param(every(1200, 3, NO_MEMORY), 2400, False, id="a leak that has ended"),
         pytest.param(every(7200, 9, KILLED), 0, False, id="rare kills"),
-        pytest.param(every(6, 20, ERROR), 0, False, id="waiting for a database"),
+        pytest.param(every(6, 14, ERROR), 0, False, id="waiting for a database"),
+        pytest.param(every(20, 5, ERROR), 0, False, id="timing out while a database reboots"),
+        pytest.param(
+            [Restart(1, at, ERROR) for at in (5, 11, 130, 136)], 0, False, id="two database restarts"
+        ),
+        pytest.param(every(45, 3, ERROR), 0, True, id="an error after 40 seconds"),
+        pytest.param(every(45, 3, DONE), 0, True, id="a normal exit after 40 seconds"),
         pytest.param(every(6, 40, ERROR), 5, True, id="never starting"),
         pytest.param(every(6, 40, ERROR), 7, False, id="started at last"),
         pytest.param(every(23, 7, ERROR), 299, True, id="errors"),
@@ -33,7 +39,7 @@ def every(seconds, count, ending):
     ],
 )
 def test_loops(restarts, quiet, is_loop):
-    assert keeps_restarting(restarts, 120, restarts[-1].time + quiet) is is_loop
+    assert keeps_restarting(restarts, restarts[-1].time + quiet) is is_loop
 
 
 def test_restarts_are_forgotten_after_a_day_or_a_clock_correction():
