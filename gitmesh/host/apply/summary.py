@@ -80,6 +80,11 @@ class ApplySummary(PartialStruct, frozen=True):
     remarks: tuple[str, ...] = ()
     obstacles: tuple[Condition, ...] = ()
 
+    @property
+    def looping(self) -> set[str]:
+        """Return the assignments with a container that keeps restarting."""
+        return {each.assignment for each in self.restarts if each.is_loop}
+
 
 def build_summary(
     newest: FilledDeclaration,

@@ -51,9 +51,9 @@ def without_assignments(filled: FilledDeclaration, ids: Collection[str]) -> Fill
 
 
 def restart_healthy_periods(state: StateStore, rollout: Rollout, summary: ApplySummary, now: int) -> None:
-    """Restart the period of each service with a failed job, so that one later success proves nothing."""
+    """Restart the period of each service with a failed job or restart loop, so that a lull proves nothing."""
     histories = dict(state.run_histories())
-    for id_ in summary.failed_jobs.keys() & summary.works.keys():
+    for id_ in summary.works.keys() & {*summary.failed_jobs, *summary.looping}:
         if module_of(id_) in rollout.modules:
             histories[id_] = replace(histories[id_], stands=replace(histories[id_].stands, since=now))
     state.save_run_histories(histories)

@@ -12,7 +12,8 @@ from gitmesh.app.status.mesh_status import fetch_with_reports
 from gitmesh.assets import asset
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.health import Health, HealthState
-from gitmesh.core.model.restarts import Ending, Restart
+from gitmesh.core.model.restarts import ContainerRestarts, Ending, Restart
+from gitmesh.host.pull.extra_pulls import follow_up_delay
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.pull.reporting.metrics import write_metrics
 from gitmesh.host.pull.steps import apply
@@ -94,6 +95,15 @@ def test_one_restart_is_a_note_and_a_loop_is_a_failure_that_ends(world, tmp_path
     assert "SIGKILL" not in str(world.pull("athens", world.pass_time(86_400)).remarks)
 
 
+def test_a_pull_follows_the_restart_that_would_confirm_a_loop():
+    def delay(*times, now, is_loop=False):
+        restarts = tuple(Restart(1, each, Ending(1)) for each in times)
+        return follow_up_delay((), now, [ContainerRestarts("web@athens", "web", restarts, is_loop)])
+
+    assert delay(5, 50, now=60) == 40
+    assert {delay(5, now=6), delay(5, 50, now=100), delay(5, 50, 95, now=99, is_loop=True)} == {None}
+
+
 def test_a_lasting_loop_is_not_pushed_at_every_pull(world):
     release(world, "good")
     kill(world, 21)
@@ -123,3 +133,15 @@ def test_a_rollback_keeps_quoting_the_version_that_failed(world):
     for _ in range(2):
         quoted = {each.reason: each.lines for each in world.pull("athens", world.pass_time(10)).conditions}
         assert quoted[Reason.ROLLED_BACK] == ("bad",)
+
+
+@pytest.mark.rule("G16")
+def test_a_loop_restarts_the_healthy_period_of_a_rollout(world):
+    world.write("assignments/sparta/web.yaml", "")
+    world.edit("nodes/athens.yaml", ["labels"], ["early"])
+    world.edit("mesh.yaml", ["rollout"], {"first": "early", "healthy": "10m"})
+    release(world, "good")
+    release(world, "better")
+    kill(world, 3)
+    assert not world.pull("athens", world.pass_time(599)).proven
+    assert world.pull("athens", world.pass_time(1)).proven == ("web",)

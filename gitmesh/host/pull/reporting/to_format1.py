@@ -90,9 +90,8 @@ def assignment_notes(
     for each in summary.failing:
         if each.rolled_back:
             yield AssignmentNote(each.assignment, RunState.ROLLED_BACK, each.since, each.why)
-    looping = {each.assignment for each in summary.restarts if each.is_loop}
     for id_, since in summary.starting.items():
-        if id_ not in looping:  # each of its starts would cause a push
+        if id_ not in summary.looping:  # each of its starts would cause a push
             yield AssignmentNote(id_, RunState.STARTING, since)
     yield from (AssignmentNote(id_, RunState.STOPPED) for id_ in sorted(summary.stopped))
     drifted = {
