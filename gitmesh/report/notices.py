@@ -14,7 +14,7 @@ from msgspec import Struct
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, NoticeTiming
-from gitmesh.report.causes import Cause, preview_of, subject_node
+from gitmesh.report.causes import Cause, causes_of, preview_of, subject_node
 from gitmesh.report.health_warnings import warnings_in
 from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.safe import safe
@@ -64,7 +64,8 @@ def problems_in(overview: Overview) -> OpenProblems:
             key = _problem_key(cause.condition)
             found[key] = "; ".join(filter(None, (found.get(key), describe_cause(cause))))
     # A problem is not resolved if it became a wait, now has another cause, or its node is not reporting.
-    hidden = [_problem_key(each) for cause in overview.causes for each in (cause.condition, *cause.follow)]
+    # Nor is a warning that became a failure, even if the caller has left that cause out of `overview`.
+    hidden = [_problem_key(each) for cause in causes_of(status) for each in (cause.condition, *cause.follow)]
     return OpenProblems(
         found, (*hidden, *(f"{node.node} " for node in status.nodes if node.note or node.silent))
     )
