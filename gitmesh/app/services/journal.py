@@ -69,7 +69,7 @@ def _last_entries(arguments: Sequence[str], query: LogQuery) -> tuple[list[Entry
 
 def _time_options(query: LogQuery) -> list[str]:
     limits = {"since": query.since, "until": query.until}
-    return [f"--{name}=@{at:.6f}" for name, at in limits.items() if at is not None]
+    return [f"--{name}={at}" for name, at in limits.items() if at is not None]
 
 
 def _read(arguments: Sequence[str]) -> Generator[Entry, None, None]:
@@ -80,7 +80,7 @@ def _read(arguments: Sequence[str]) -> Generator[Entry, None, None]:
         try:
             yield from map(json.loads, process.stdout or ())
             if process.wait():
-                raise CommandError("journalctl could not read the journal", "sudo gitmesh doctor")
+                raise CommandError("journalctl failed", "gitmesh logs --help")  # it has printed why
         finally:
             process.kill()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import subprocess
 from collections.abc import Iterator
@@ -18,10 +19,10 @@ _UNIX_TIME = re.compile(r"UNIX seconds: @([\d.]+)")
 
 
 class LogQuery(Struct, frozen=True):
-    """`since` and `until` are Unix times. `count` keeps the last matching entries, and None keeps all."""
+    """The times have journalctl's syntax. `count` keeps the last matching entries, and None keeps all."""
 
-    since: float | None = None
-    until: float | None = None
+    since: str | None = None
+    until: str | None = None
     pattern: re.Pattern[str] | None = None
     count: int | None = DEFAULT_COUNT
     follow: bool = False
@@ -29,17 +30,21 @@ class LogQuery(Struct, frozen=True):
     def matches(self, text: str) -> bool:
         return self.pattern is None or self.pattern.search(text) is not None
 
+    def unix_times(self) -> tuple[float, float]:
+        """Return the start and the end, for a log that journalctl does not read. Raises `CommandError`."""
+        start = 0 if self.since is None else _unix_time("--since", self.since)
+        end = math.inf if self.until is None else _unix_time("--until", self.until)
+        if start > end:
+            raise UsageError("--since is later than --until", "gitmesh logs … --since 2h --until 1h")
+        return start, end
+
 
 def build_query(
     since: str | None, until: str | None, pattern: re.Pattern[str] | None, tail: int | None, follow: bool
 ) -> LogQuery:
-    """Return the query for the options of `logs`, in this machine's time zone. Raises `CommandError`."""
-    start = None if since is None else _parse_time("--since", since)
-    end = None if until is None else _parse_time("--until", until)
-    if start is not None and end is not None and start > end:
-        raise UsageError("--since is later than --until", "gitmesh logs … --since 2h --until 1h")
+    """Return the query for the options of `logs`."""
     count = DEFAULT_COUNT if tail is None and since is None else tail
-    return LogQuery(start, end, pattern, count, follow)
+    return LogQuery(_absolute_or_past(since), _absolute_or_past(until), pattern, count, follow)
 
 
 def compile_pattern(text: str) -> re.Pattern[str]:
@@ -64,10 +69,13 @@ def missing_journal_errors() -> Iterator[None]:
         ) from None
 
 
-def _parse_time(option: str, text: str) -> float:
-    """Return the Unix time for journalctl's syntax, or for a duration before now."""
-    is_duration = _DURATION.fullmatch(text) and not text.endswith("ago")
-    command = ["systemd-analyze", "timestamp", "--", f"-{text}" if is_duration else text]
+def _absolute_or_past(text: str | None) -> str | None:
+    """Return a time in journalctl's syntax, in which a duration before now needs a sign."""
+    return f"-{text}" if text and _DURATION.fullmatch(text) and not text.endswith("ago") else text
+
+
+def _unix_time(option: str, text: str) -> float:
+    command = ["systemd-analyze", "timestamp", "--", text]
     with missing_journal_errors():
         done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode or not (found := _UNIX_TIME.search(done.stdout)):

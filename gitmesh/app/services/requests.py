@@ -18,6 +18,7 @@ from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.request_log import REQUEST_LOG
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.edge_requests import VISITOR_LEFT, LoggedRequest, RequestLog
+from gitmesh.report.safe import safe
 
 _FROM_A_CLONE = "run this command in a clone of the mesh, or on Caddy's node"
 
@@ -68,17 +69,18 @@ def select_requests(
     """Yield a service's requests, oldest first, each with its route's requirement ID if that still exists."""
     with access.node_errors("logs"):
         found = _find_edge(name, [access.local_declaration(root)], is_whole_mesh=False)
+    start, end = query.unix_times()
 
     def is_selected(request: LoggedRequest) -> bool:
         return (
             (found.service == found.edge or request.identity in found.routes)
             and wanted.admits(request)
-            and (query.until is None or request.time <= query.until)
+            and request.time <= end
             and query.matches(f"{request.status} {request.method} {request.host}{request.path}")
         )
 
     def has_started(request: LoggedRequest) -> bool:
-        return query.since is None or request.time >= query.since
+        return request.time >= start
 
     try:
         with (
@@ -93,9 +95,8 @@ def select_requests(
                 if has_started(each) and is_selected(each):
                     yield each, found.routes.get(each.identity)
     except OSError as error:
-        raise CommandError(
-            f"cannot read the request log: {error.filename}: {error.strerror}", f"gitmesh status {found.edge}"
-        ) from None
+        problem = safe(f"cannot read the request log: {error.filename}: {error.strerror}")
+        raise CommandError(problem, f"gitmesh status {found.edge}") from None
 
 
 def _find_edge(name: str, declarations: Collection[Declaration], *, is_whole_mesh: bool) -> _LoggingEdge:

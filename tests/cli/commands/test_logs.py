@@ -25,6 +25,7 @@ from tests.world import NOW, World
 
 pytestmark = pytest.mark.integration
 HOSTILE = "/\x1b]0;title\x07\u202e\x9b" + "x" * 5000
+COLOURED = "\x1b[31mERROR\x1b[0m 2\x07"
 REQUESTS = [
     ("gitea_athens", 200, "/first"),
     ("gitea_athens", 502, "/Broken"),
@@ -185,7 +186,7 @@ def selected(**query):
 @pytest.mark.real
 def test_journal_is_filtered_and_then_counted(journal):
     errors = compile_pattern("^error")
-    middle = journal("Error 1", "\x1b[31mERROR\x1b[0m 2\x07", "fine")
+    middle = f"@{journal('Error 1', COLOURED, 'fine'):.6f}"
     journal("error 3", "no error", *["fine"] * 150, "done")
     assert selected(pattern=errors) == ["Error 1", "ERROR 2\\x07", "error 3"]
     assert selected(pattern=errors, count=1, until=middle) == ["ERROR 2\\x07"]
@@ -197,3 +198,14 @@ def test_journal_is_filtered_and_then_counted(journal):
         assert next(following)["MESSAGE"] == "error 3"
         journal("error 4", *["fine"] * 20, "done again")
         assert next(following)["MESSAGE"] == "error 4"
+
+
+@pytest.mark.real
+def test_journalctl_judges_times_as_in_earlier_releases(journal, monkeypatch):
+    journal("one")
+    monkeypatch.setattr(
+        "gitmesh.cli.commands.logs.service_journal_matches", lambda *_: ["_TRANSPORT=journal"]
+    )
+    expected = {"soon": 1, "soon -n 1": 1, "'2020-01-01 Europe/Berlin' -n 1": 0, "'1h 30min'": 0}
+    runs = {each: gitmesh("logs", "shop", "--on=.", "--since", *shlex.split(each)) for each in expected}
+    assert {typed: each.exit_code for typed, each in runs.items()} == expected
