@@ -6,7 +6,6 @@ rollback, this verifies no signatures.
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -19,6 +18,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import Record
+from gitmesh.core.model.service_outcomes import is_own_file
 from gitmesh.repo.git.approved_commit import PastApproval, past_approvals
 from gitmesh.repo.git.history import changed_paths, files_at
 from gitmesh.repo.git.log import Commit, commits
@@ -26,8 +26,6 @@ from gitmesh.report.history import CommitSummary, HistoryEntry, HistoryEvent
 
 _MAX_COMMITS = 20
 """The commits that one entry lists."""
-_IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
-"""The files in which the bundled registry's clean-up receives the images of all other services."""
 _Outline = TypeVar("_Outline", bound=Struct)
 
 
@@ -54,8 +52,7 @@ class _ServiceConfig(Struct):
         for spec in (*self.containers.values(), *(job.get("spec") for job in self.jobs.values())):
             if isinstance(spec, dict):
                 files, consumer_folders = spec.get("files", {}), spec.get("folders", ())
-                own = (path for path in files if posixpath.dirname(path) not in consumer_folders)
-                spec["files"] = {path: files[path] for path in own if path not in _IMAGE_LISTS}
+                spec["files"] = {path: files[path] for path in files if is_own_file(path, consumer_folders)}
 
 
 class _SecretVersion(Struct):

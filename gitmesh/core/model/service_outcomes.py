@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from enum import StrEnum
 
 from msgspec import Struct
@@ -17,6 +17,8 @@ _FAILURES = (
     *CHANGE_FAILURES,
     *(Reason.PORT_TAKEN, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY),
 )
+_IMAGE_LISTS = ("/opt/mesh/deployed", "/opt/mesh/backed-up")
+"""The files in which the bundled registry's clean-up receives the images of all other services."""
 
 
 class ConfigResult(StrEnum):
@@ -40,6 +42,11 @@ class ConfigOutcome(Struct, frozen=True):
     since: int
     reason: Reason | None = None
     serving: tuple[str, ...] | None = None
+
+
+def is_own_file(path: str, consumer_folders: Container[str]) -> bool:
+    """Return whether a container's file is part of its configuration, and describes no other services."""
+    return path.rpartition("/")[0] not in consumer_folders and path not in _IMAGE_LISTS
 
 
 def failure_reason(conditions: Iterable[Condition]) -> Reason | None:

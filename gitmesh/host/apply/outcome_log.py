@@ -14,10 +14,16 @@ from msgspec.structs import replace
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.declaration import AssignmentSpec
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
 from gitmesh.core.model.health import AssignmentHealth
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.service_outcomes import MAX_OUTCOMES, ConfigOutcome, ConfigResult, failure_reason
+from gitmesh.core.model.service_outcomes import (
+    MAX_OUTCOMES,
+    ConfigOutcome,
+    ConfigResult,
+    failure_reason,
+    is_own_file,
+)
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
@@ -102,13 +108,20 @@ def _departed_logs(
 
 def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int, now: int) -> None:
     """Extend the last entry to `approval`, or add an entry if the configuration has changed."""
-    parts = (spec.directories, spec.containers, spec.jobs, spec.connects, spec.outbound)
+    containers = {name: _with_own_files(each) for name, each in spec.containers.items()}
+    jobs = {name: replace(each, spec=_with_own_files(each.spec)) for name, each in spec.jobs.items()}
+    parts = (spec.directories, containers, jobs, spec.connects, spec.outbound)
     config = hashlib.sha256(json.dumps(codec.encode(parts), sort_keys=True).encode()).hexdigest()
     if log and log[-1].config == config:
         log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, last=approval))
     else:
         outcome = ConfigOutcome(approval, approval, ConfigResult.UNKNOWN, now)
         log.append(_LoggedConfig(config, outcome, disposable=spec.disposable))
+
+
+def _with_own_files(container: ContainerSpec) -> ContainerSpec:
+    files = {path: each for path, each in container.files.items() if is_own_file(path, container.folders)}
+    return replace(container, files=files)
 
 
 def _conditions_of(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.app.status.mesh_status import collect_status
+from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, FileSpec, JobSpec
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.service_outcomes import ConfigResult
 from gitmesh.host.apply import outcome_log
@@ -122,3 +123,17 @@ def test_skipping_keeps_the_migration_check(world):
     summary = roll_back(world, "web --yes")["rollback"]
     assert (summary["to"], skipped(summary)) == (commits[0], [(commits[1], "unhealthy")])
     assert len(summary["warnings"]) == 1
+
+
+def test_consumers_and_releases_add_no_outcomes_to_their_providers():
+    def provider(path, text):
+        files = {path: FileSpec("text", "0:0", "0444", text)}
+        container = ContainerSpec("image", files=files, folders=("/etc/consumers",))
+        job = JobSpec("daily", "like", "main", container)
+        return AssignmentSpec("provider", containers={"main": container}, jobs={"clean": job})
+
+    log = []
+    changes = ("/etc/consumers/web", "/etc/consumers/shop", "/opt/mesh/deployed", "/etc/own.conf")
+    for approval, path in enumerate(changes, 1):
+        outcome_log._add_approval(log, provider(path, str(approval)), approval, 0)
+    assert [(each.outcome.first, each.outcome.last) for each in log] == [(1, 3), (4, 4)]
