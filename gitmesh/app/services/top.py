@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -26,7 +26,6 @@ from gitmesh.report.top import known_names, only_about
 
 if TYPE_CHECKING:
     from gitmesh.app.status.mesh_status import PublishedMesh
-    from gitmesh.app.workspace.checkout import Checkout
 
 _TIMEOUT_SECONDS = 40
 _PAUSE_SECONDS = 2
@@ -34,14 +33,14 @@ _WAIT_SECONDS = 5
 """How long a refresh waits for slow nodes."""
 _NOT_FOUND = 127
 """The shell's exit code for a missing program."""
-_DATABASE_ADAPTERS = ("postgres", "mariadb")
 _KIND = "deployed node or service"
 
 
 class TopOutput(Struct, frozen=True):
     """The part of a node's JSON output that is read. Keys of later releases are ignored."""
 
-    nodes: tuple[NodeUsage]
+    nodes: tuple[NodeUsage] | None = None
+    error: UsageFailure | None = None
 
 
 class TopQuery(Struct, frozen=True):
@@ -114,13 +113,12 @@ def top_query(
     published = fetch_published(repo, credentials)
     chosen, nodes = _choose_nodes(published, names)
     route = cache(partial(access.route_in, published.checkout))
-    return TopQuery(
-        {each: partial(_read_deployed, published.checkout, route, each) for each in nodes}, chosen
-    )
+    return TopQuery({each: partial(_read_deployed, route, each) for each in nodes}, chosen)
 
 
 def _choose_nodes(published: PublishedMesh, names: Sequence[str]) -> tuple[set[str], list[str]]:
     """Return what `names` select, and the nodes that run those services or their databases."""
+    from gitmesh.host.adapters.connection_usage import COUNTED_ADAPTERS
     from gitmesh.trust.documents import NodeState
 
     slices = filter(None, map(published.slice, sorted(published.nodes())))
@@ -136,31 +134,22 @@ def _choose_nodes(published: PublishedMesh, names: Sequence[str]) -> tuple[set[s
     needed = {node_of(each) or each for each in chosen}
     for node, outline in published.outlines().items():
         provisions = (each for spec in outline.assignments.values() for each in spec.provides.values())
-        users = [
-            one.to for each in provisions if each.adapter in _DATABASE_ADAPTERS for one in each.consumers
-        ]
+        users = [one.to for each in provisions if each.adapter in COUNTED_ADAPTERS for one in each.consumers]
         if any(assignment_of(each) in chosen or node_of(each) in chosen for each in users):
             needed.add(node)
     return chosen, [each for each in nodes if each in needed]
 
 
-def _read_deployed(checkout: Checkout, route_to: Callable[[str], access.Route], node: str) -> NodeUsage:
-    if folder := _demo_folder(checkout, node):
-        return _read_here(folder)
+def _read_deployed(route_to: Callable[[str], access.Route], node: str) -> NodeUsage:
     route = route_to(node)
+    if route.demo_root:
+        return _read_here(route.demo_root)
     if route.host == access.HERE and os.geteuid() == 0:
         return _read_here(Path("/"))
     usage = _read_over_ssh(route)
     if usage.node != node and usage.error is None:
         raise CommandError(f"{route.host} is the node {usage.node}", "gitmesh top --on USER@ADDRESS")
     return msgspec.structs.replace(usage, node=node)
-
-
-def _demo_folder(checkout: Checkout, node: str) -> Path | None:
-    """Return the node's folder if `gitmesh demo` simulates it. Its address belongs to no server of ours."""
-    demo = checkout.folder.resolve().parent
-    is_demo = checkout.mesh.origin == (demo / "origin.git").as_uri() and (demo / "nodes" / node).is_dir()
-    return demo / "nodes" / node if is_demo else None
 
 
 def _read_here(root: Path) -> NodeUsage:
@@ -182,9 +171,11 @@ def _read_over_ssh(route: access.Route) -> NodeUsage:
         raise CommandError("its gitmesh is too old to have `top`", "gitmesh upgrade")
     if done.returncode == _NOT_FOUND:
         raise CommandError(f"gitmesh is not installed on {route.host}", "gitmesh top --on USER@ADDRESS")
-    try:
-        # A login script may print something first.
-        return msgspec.json.decode(done.stdout.strip().rpartition(b"\n")[2], type=TopOutput).nodes[0]
-    except msgspec.DecodeError:
-        why = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its output is invalid"
-        raise CommandError(f"`gitmesh top` failed there: {why}", route.command_line) from None
+    why = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its output is invalid"
+    with suppress(msgspec.DecodeError):
+        document = done.stdout[done.stdout.rfind(b"\n{") + 1 :]  # a login script may print something first
+        output = msgspec.json.decode(document, type=TopOutput)
+        if output.nodes:
+            return output.nodes[0]
+        why = output.error.message if output.error else why
+    raise CommandError(f"`gitmesh top` failed there: {why}", route.command_line)

@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.remote.access import DEMO_MARKER
 from gitmesh.core.model.live_usage import ConsumerUsage, ContainerUsage, DatabaseUsage, NodeUsage
+from gitmesh.report import json as as_json
 from gitmesh.report.screen import PIPE
 from gitmesh.report.top import only_about, top_lines
 from tests.cli.mesh_setup import gitmesh
@@ -42,6 +44,7 @@ def write_program(path: Path, text: str) -> None:
 def demo(settled: World, monkeypatch: pytest.MonkeyPatch) -> World:
     """A mesh with the layout of `gitmesh demo`, whose database server is down."""
     monkeypatch.setattr("time.time", lambda: float(settled.now))
+    (settled.mesh / DEMO_MARKER).touch()
     return settled
 
 
@@ -92,10 +95,23 @@ def test_unreachable_and_older_nodes_do_not_hide_the_others(demo: World, tmp_pat
     monkeypatch.setenv("EXPECTED", "3")
     monkeypatch.setattr("gitmesh.app.remote.access._direct_host", lambda node, _: node.name)
     subprocess.run(["cp", "-a", demo.mesh, tmp_path / "clone"], check=True)
+    (tmp_path / "clone" / DEMO_MARKER).unlink()
     code, found = top("--repo", tmp_path / "clone")
     fixes = {node: each["error"] and each["error"]["command"] for node, each in found.items()}
     assert (code, fixes) == (1, {"athens": None, "delphi": "gitmesh upgrade", "sparta": "ssh sparta"})
     assert top("--on", "athens") == (0, {"athens": found["athens"]})
+
+
+@pytest.mark.integration
+def test_a_nodes_own_error_is_passed_on(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "output").write_text(as_json.dump(as_json.failed_result("the node's own words", None)))
+    write_program(tmp_path / "bin/ssh", SSH)
+    write_program(tmp_path / "bin/athens/id", "#!/bin/sh\necho 0\n")
+    write_program(tmp_path / "bin/athens/gitmesh", f"#!/bin/sh\ncat {tmp_path}/output; exit 1\n")
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
+    monkeypatch.setenv("EXPECTED", "1")
+    code, found = top("--on", "athens")
+    assert code == 1 and "the node's own words" in found["athens"]["error"]["message"]
 
 
 @pytest.mark.integration
