@@ -277,6 +277,8 @@ class RootDir:
 
         with suppress(FileNotFoundError), self._open_parent(relative) as (directory, name):
             fault("rmtree", self.shown(relative))
+            # Before Python 3.11.9, rmtree waits forever if `name` is a pipe.
+            os.close(_open_at(directory, name, os.O_RDONLY | os.O_DIRECTORY))
             try:
                 shutil.rmtree(name, dir_fd=directory)
             except RecursionError:

@@ -6,9 +6,9 @@ import os
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import BinaryIO
+from typing import Annotated, BinaryIO
 
-from msgspec import DecodeError, Struct
+from msgspec import DecodeError, Meta, Struct
 from msgspec.json import Decoder
 
 from gitmesh.core.model.request_log import REQUEST_LOG_FOLDER
@@ -34,7 +34,7 @@ class LoggedRequest(Struct, frozen=True):
 
 
 class _AccessEntry(Struct):
-    ts: float
+    ts: Annotated[float, Meta(ge=0, lt=1 << 32)]
     status: int
     duration: float
     user_id: str = ""
@@ -97,7 +97,7 @@ def _parse(lines: list[bytes]) -> Iterator[LoggedRequest]:
         try:
             entry = _decode(line)
             route, method, host, path = entry.user_id.split(" ", 3)
-        except (DecodeError, ValueError):
+        except (DecodeError, ValueError, RecursionError):
             continue  # a full disk truncates lines, and a request that reached no site has no label
         yield LoggedRequest(
             time=entry.ts,
