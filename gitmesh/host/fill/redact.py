@@ -29,6 +29,8 @@ _MAX_LINE_LENGTH = 200
 _MIN_MASKED_LENGTH = 16
 """Shorter secrets may match ordinary words, so `without_secrets` does not mask them."""
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
+_REQUEST = re.compile(r'(?<="request":) ?\{"remote_(?:ip|addr)".*')
+"""A visitor's address, query and headers in Caddy's output. The error message precedes them."""
 _LABELLED_SECRET = re.compile(
     r"((?:pass(?:word|wd|phrase)?|pwd|secret|token|[\w-]key|credentials?|authorization)[\"']?\s*(?:[=:]|\bis\b:?)\s*"
     r"|\bkey=|--[\w-]*(?:pass(?:word)?|secret|token) +"
@@ -77,9 +79,9 @@ def secret_masker(bundle: OpenedBundle | None) -> Callable[[str], str]:
 
 
 def redact_lines(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, ...]:
-    """Return the lines with colours removed, secrets masked and length limited."""
+    """Return the lines with colours removed, secrets and requests masked, and length limited."""
     known = _encodings_longest_first(secrets)
-    plain = (_mask_all(_COLOUR.sub("", line), known) for line in lines)
+    plain = (_mask_all(_REQUEST.sub(MASK, _COLOUR.sub("", line)), known) for line in lines)
     return tuple(
         _shorten_line(_RANDOM.sub(MASK, _URL_PASSWORD.sub(MASK, _LABELLED_SECRET.sub(rf"\1{MASK}", each))))
         for each in plain

@@ -22,6 +22,7 @@ from gitmesh.host.adapters import edge_log
 from gitmesh.host.adapters.base import Backend
 from gitmesh.host.adapters.edge import CaddyEdge
 from gitmesh.host.adapters.edge_requests import RequestLog
+from gitmesh.host.fill.redact import redact_lines
 from tests.host.adapters.test_edge_options import SESSION, Echo, Edge, SignIn
 from tests.host.server_benches import EdgeBench
 from tests.host.servers import ADDRESS, caddy_at_socket, caddy_in, caddy_loads, free_port, newer_caddy_in
@@ -109,6 +110,18 @@ def test_requests_are_labelled_with_their_route_and_keep_nothing_private(edge):
     assert [each for each in (PRIVATE, "own=1", "127.0.0.") if each in file] == []
     assert '"status":502' in output
     assert [each for each in (PRIVATE, "/page", "/failing") if each in output] == []
+
+
+@both_caddies
+def test_quoted_output_has_no_request_while_the_log_is_off(edge, monkeypatch):
+    edge.bench.backend = replace(edge.bench.backend, options={})
+    down = {"sign-in-server": {"address": f"athens.hellas.internal:{free_port()}"}}
+    edge.publish(edge.route("app", sign_in=True, **down))
+    assert edge.visit("app", f"/{PRIVATE}")[0] == 502
+    [line] = [each for each in edge.bench.server.log.splitlines() if PRIVATE in each]
+    monkeypatch.setattr("gitmesh.host.fill.redact._MAX_LINE_LENGTH", len(line))
+    [quoted] = redact_lines([line], ())
+    assert "connection refused" in quoted and PRIVATE not in quoted and "remote_ip" not in quoted
 
 
 def test_visitor_who_gives_up_is_logged(edge):
@@ -207,3 +220,18 @@ def test_link_in_caddys_directory_is_not_followed(tmp_path):
     (tmp_path / "config" / REQUEST_LOG_FOLDER).symlink_to(tmp_path)
     with RootDir(tmp_path) as root, pytest.raises(OSError, match="symbolic link"):
         RequestLog(root, "/config")
+
+
+def test_lines_that_caddy_cannot_have_written_are_skipped(tmp_path):
+    line = '{"ts": %s, "status": 200, "duration": 1, "user_id": "app GET a.example.org /", "more": %s}\n'
+    (tmp_path / "config" / REQUEST_LOG_FOLDER).mkdir(parents=True)
+    lines = (line % ("1e99", 0), line % (1, "[" * 100_000), line % (2, 0))
+    (tmp_path / "config" / REQUEST_LOG_FOLDER / edge_log.CURRENT_FILE).write_text("".join(lines))
+    with RootDir(tmp_path) as root, closing(RequestLog(root, "/config")) as log:
+        assert [each.time for each in log.newest_first()] == [2]
+
+
+def test_pipe_in_place_of_the_log_does_not_block_its_removal(tmp_path):
+    os.mkfifo(tmp_path / REQUEST_LOG_FOLDER)
+    with RootDir(tmp_path) as root, pytest.raises(NotADirectoryError):
+        root.remove_tree(REQUEST_LOG_FOLDER)
