@@ -303,22 +303,6 @@ class ObservingAdapter(Adapter, Protocol):
         ...
 
 
-class ConnectionUsage(Struct, frozen=True):
-    """A server's open connections by login, without the one that asked, and the most that it accepts."""
-
-    by_login: Mapping[str, int]
-    server_limit: int
-
-
-@runtime_checkable
-class LimitingAdapter(Adapter, Protocol):
-    """An adapter whose `ensure` applies `Consumer.connection_limit`."""
-
-    def connection_usage(self, backend: Backend) -> ConnectionUsage:
-        """Count the connections as the administrator, for whom a full server reserves one."""
-        ...
-
-
 class ServerAdapter(ABC):
     """The base of adapters with two logins per consumer. `limit` is the response timeout in seconds."""
 

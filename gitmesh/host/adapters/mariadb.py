@@ -23,7 +23,6 @@ from gitmesh.host.adapters.base import (
     Backend,
     BackendFullError,
     BrokenResourceError,
-    ConnectionUsage,
     Consumer,
     Credential,
     EnsureResult,
@@ -77,13 +76,6 @@ class MariaDB(ServerAdapter):
                 f"the server rejects writes because {name} is {value}" for name, value in read_only
             ),
         )
-
-    def connection_usage(self, backend: Backend) -> ConnectionUsage:
-        """Return the open connections by login, and the server's limit."""
-        with self.admin_session(backend) as session:
-            by_login = {str(login): int(count) for login, count in session.run(_CONNECTIONS)}
-            ((server_limit,),) = session.run("SELECT @@max_connections")
-        return ConnectionUsage(by_login, int(server_limit))
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create the consumer's database and login. There are no answers: the mesh derives every field.
@@ -277,11 +269,6 @@ WHERE u.Host = '%'
   AND u.User IN (CONCAT(REPLACE(d.Db, '\_', '_'), '_a'), CONCAT(REPLACE(d.Db, '\_', '_'), '_b'))
 """
 """A query for the managed logins: name, whether locked, and whether it has sessions."""
-
-_CONNECTIONS = """
-SELECT USER, COUNT(*) FROM information_schema.PROCESSLIST
-WHERE ID <> CONNECTION_ID() AND USER IN (SELECT User FROM mysql.global_priv) GROUP BY USER
-"""
 
 _LIMITS = """
 SELECT User, GREATEST(COALESCE(JSON_VALUE(Priv, '$.max_user_connections'), 0) + 0, 0),

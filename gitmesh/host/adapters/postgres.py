@@ -22,7 +22,6 @@ from gitmesh.host.adapters.base import (
     IDENTITY,
     REPLACED_DATABASE,
     Backend,
-    ConnectionUsage,
     Consumer,
     Credential,
     EnsureResult,
@@ -95,12 +94,6 @@ class Postgres(ServerAdapter):
             if session.one("SHOW is_superuser") != "on":
                 return {}
             return {str(name): str(mark) for name, mark in session.run(_FINGERPRINTS)}
-
-    def connection_usage(self, backend: Backend) -> ConnectionUsage:
-        """Return the open connections by login, and the server's limit."""
-        with self.admin_session(backend, "postgres") as session:
-            by_login = {str(login): int(count) for login, count in session.run(_CONNECTIONS)}
-            return ConnectionUsage(by_login, int(session.one("SHOW max_connections")))
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or repair the consumer's roles, database and extensions.
@@ -277,11 +270,6 @@ FROM named_fact GROUP BY name HAVING bool_or(is_database)
 
 A restart or reload changes every digest, because it can bring new extensions or authentication rules. Running
 out of connections changes the digests of the logins that hold them.
-"""
-
-_CONNECTIONS = """
-SELECT usename, count(*) FROM pg_stat_activity
-WHERE backend_type = 'client backend' AND usename IS NOT NULL AND pid <> pg_backend_pid() GROUP BY usename
 """
 
 _HBA_STATUS = """

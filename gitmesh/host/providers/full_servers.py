@@ -3,20 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 
 from gitmesh.core.model.connection_limit import CONNECTIONS, default_limit
 from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
 from gitmesh.core.model.ids import assignment_of
-from gitmesh.host.adapters.base import (
-    Adapter,
-    Backend,
-    BackendDownError,
-    BackendTimeoutError,
-    LimitingAdapter,
-    RejectedError,
-    parse_login,
-)
+from gitmesh.host.adapters.base import Backend, BackendDownError, BackendTimeoutError, RejectedError, parse_login
+from gitmesh.host.adapters.connection_usage import COUNTED_ADAPTERS
 from gitmesh.host.providers.backends import describe_backend
 
 _NEAR_LARGEST = 0.75
@@ -24,22 +16,31 @@ _NEAR_LARGEST = 0.75
 _MAX_NAMED = 3
 
 
-def describe_full_server(adapter: Adapter, backend: Backend, spec: ProvisionSpec, error: Exception) -> str:
+def describe_full_server(backend: Backend, spec: ProvisionSpec, error: Exception) -> str:
     """Name a full server's largest user and the commands that limit it, if the server can be asked."""
     problem = f"{describe_backend(spec)} has no free connections"
-    with suppress(BackendDownError, BackendTimeoutError, RejectedError):
-        if isinstance(adapter, LimitingAdapter) and (usage := adapter.connection_usage(backend)).by_login:
-            consumers = {each.as_: each for each in spec.consumers}
-            by_requirement = {each.to: each for each in spec.consumers}
-            largest = _largest_users(usage.by_login, consumers)
-            names = " and ".join(
-                assignment_of(each) if each in by_requirement else f"the unmanaged login {each}"
-                for each in largest
-            )
-            first = next((by_requirement[each] for each in largest if each in by_requirement), None)
-            fix = f"; {_limiting_commands(first, usage.server_limit)}" if first else ""
-            return f"{problem}: {names} {'use' if largest[1:] else 'uses'} the most{fix}"
-    return f"{problem}: {error}"
+    by_login, server_limit = _open_connections(backend, spec.adapter or "")
+    if not by_login:
+        return f"{problem}: {error}"
+    by_requirement = {each.to: each for each in spec.consumers}
+    largest = _largest_users(by_login, {each.as_: each for each in spec.consumers})
+    names = " and ".join(
+        assignment_of(each) if each in by_requirement else f"the unmanaged login {each}" for each in largest
+    )
+    first = next((by_requirement[each] for each in largest if each in by_requirement), None)
+    fix = f"; {_limiting_commands(first, server_limit)}" if first else ""
+    return f"{problem}: {names} {'use' if largest[1:] else 'uses'} the most{fix}"
+
+
+def _open_connections(backend: Backend, adapter: str) -> tuple[dict[str, int], int]:
+    """Return the connections by login and the server's limit, or none if the server cannot tell."""
+    if adapter not in COUNTED_ADAPTERS:
+        return {}, 0
+    try:
+        rows, _, server_limit = COUNTED_ADAPTERS[adapter](backend)
+    except (BackendDownError, BackendTimeoutError, RejectedError):
+        return {}, 0
+    return {str(login): int(count) for login, count in rows}, int(server_limit)
 
 
 def _largest_users(by_login: Mapping[str, int], consumers: Mapping[str, ConsumerSpec]) -> list[str]:
@@ -54,10 +55,11 @@ def _largest_users(by_login: Mapping[str, int], consumers: Mapping[str, Consumer
 
 
 def _limiting_commands(consumer: ConsumerSpec, server_limit: int) -> str:
+    """The restart comes first: a limit frees no connection, and the git host may need one to accept it."""
     limit = min(default_limit(server_limit), server_limit // 2)
     if 0 < consumer.connections <= limit:
         limit = max(1, consumer.connections // 2)
-    return f"to limit it: {_set_command(consumer, limit)}; {_closing_hint(consumer)}"
+    return f"{_closing_hint(consumer)}; then, to limit it: {_set_command(consumer, limit)}"
 
 
 def describe_reached_limit(consumer: ConsumerSpec) -> str:

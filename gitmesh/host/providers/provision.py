@@ -353,7 +353,7 @@ class _Provision(Struct):
         """Record once that the backend is full. Its administrator may still be able to set a limit."""
         if self.id not in self.provided.busy:
             self.provided.busy[self.id] = str(error)
-            why = describe_full_server(self.adapter, self.backend, self.spec, error)
+            why = describe_full_server(self.backend, self.spec, error)
             self.provided.failed.append((self.id, why))
 
 

@@ -16,6 +16,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, CheckSpec, ConsumerSpec, ProvisionSpec
 from gitmesh.core.model.rotation import Phase
 from gitmesh.host.adapters.base import CONSOLE_SUFFIX, BackendFullError, SessionLimitError
+from gitmesh.host.adapters.connection_usage import database_usage
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.backup.logins import reconcile_dump_logins
@@ -92,10 +93,13 @@ class SharedServer:
             query = "SELECT max_user_connections FROM mysql.user WHERE User = '{}'"
         return self.administer(query.format(self.login.user))[0][0]
 
+    def await_idle(self) -> None:
+        eventually(lambda: not database_usage(SERVER, self.engine, self.backend, ()).connections)
+
     @contextmanager
     def leak(self, until: type[Exception]) -> Iterator[list]:
         """Hold connections until the server refuses one with `until`, and provide them."""
-        eventually(lambda: not self.adapter.connection_usage(self.backend).by_login)
+        self.await_idle()
         with ExitStack() as stack:
             sessions = []
             with pytest.raises(until):
@@ -181,6 +185,9 @@ def test_full_server_names_its_largest_user_and_accepts_a_limit(server: SharedSe
         }
         server.pull(4)
         assert server.limit() == 4
+    with server.leak(SessionLimitError) as sessions:  # after a restart, the leak spares its neighbour
+        assert len(sessions) == 4
+        assert [subject for subject, _ in server.pull(4).failed] == [SHOP]
 
 
 @pytest.mark.parametrize(("limit", "error"), [(2, SessionLimitError), (0, BackendFullError)])
@@ -197,7 +204,7 @@ def test_console_has_only_the_rights_of_the_service(
         refused = server.console(tmp_path, forbidden).stderr
         assert ("pg_authid" if server.is_postgres else "ERROR 1095") in refused
     assert not list(tmp_path.iterdir())
-    eventually(lambda: not server.adapter.connection_usage(server.backend).by_login)
+    server.await_idle()
     assert not server.pull(limit).failed
     assert server.console(tmp_path, "SELECT n FROM seven").stdout == "7\n"
     enabled = (
