@@ -15,6 +15,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.names import candidates_hint, matching_ids, select_id
 from gitmesh.app.remote import access
+from gitmesh.app.signals import interrupt_only_once
 from gitmesh.core.model.connection_limit import LIMITING_ADAPTERS
 from gitmesh.core.model.declaration import ConsumerSpec, ContainerSpec, Declaration, ProvisionSpec
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
@@ -172,7 +173,7 @@ def _with_connection(own: DatabaseLogin, backend: Backend | None) -> Iterator[Da
         return
     from gitmesh.host.operate.console_logins import SERVER_ERRORS, usable_login
 
-    with ExitStack() as stack:
+    with interrupt_only_once(), ExitStack() as stack:
         try:
             login = stack.enter_context(usable_login(backend, own))
         except SERVER_ERRORS as error:

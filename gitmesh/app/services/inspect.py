@@ -5,17 +5,15 @@ Host modules are imported late, because a command that is forwarded over SSH nee
 
 from __future__ import annotations
 
-import signal
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.remote.access import local_assignment, node_errors, require_running
-from gitmesh.app.signals import handling_signals
+from gitmesh.app.signals import interrupt_only_once
 from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
@@ -125,7 +123,7 @@ def upgrade_service_data(root: Path, name: str, on_step: Callable[[str], None]) 
     from gitmesh.host.node.programs import ContainerError
     from gitmesh.host.pull.transfers.manual_upgrade import upgrade
 
-    with node_errors("pull"), _interrupt_only_once():
+    with node_errors("pull"), interrupt_only_once():
         id_ = local_assignment(root, name)[1]
         try:
             return id_, upgrade(read_installation(root), id_, int(time.time()), on_step)
@@ -133,19 +131,3 @@ def upgrade_service_data(root: Path, name: str, on_step: Callable[[str], None]) 
             raise CommandError(
                 f"{id_} was not upgraded, and its data is unchanged: {safe(str(error))}"
             ) from None
-
-
-def _interrupt_only_once() -> AbstractContextManager[None]:
-    """Treat SIGHUP and SIGTERM as Ctrl-C, then ignore further signals so that the rollback can finish.
-
-    Signals that are already ignored, as under `nohup`, stay ignored.
-    """
-    numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
-    handled = [each for each in numbers if signal.getsignal(each) != signal.SIG_IGN]
-
-    def interrupt(*_: object) -> NoReturn:
-        for each in handled:
-            signal.signal(each, signal.SIG_IGN)
-        raise KeyboardInterrupt
-
-    return handling_signals(handled, interrupt)

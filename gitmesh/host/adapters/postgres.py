@@ -165,16 +165,17 @@ class Postgres(ServerAdapter):
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Disable the `slot` login; once idle, reassign its objects and drop it. `at_once` ends sessions."""
         _check_identity(consumer)
-        login = login_of(consumer, slot)
+        self.drop_login(backend, consumer.as_, login_of(consumer, slot), at_once=at_once)
+
+    def drop_login(self, backend: Backend, owner: str, login: str, *, at_once: bool) -> None:
+        """Like `retire`, for any `login` of the role `owner`."""
         with self.admin_session(backend, "postgres") as session:
-            if not _disable_login(session, consumer.as_, login, at_once):
+            if not _disable_login(session, owner, login, at_once):
                 return
             databases = _databases_using_role(session, login)
         for database in databases:
             with self.admin_session(backend, database) as session:
-                session.run(
-                    f"REASSIGN OWNED BY {quote_identifier(login)} TO {quote_identifier(consumer.as_)}"
-                )
+                session.run(f"REASSIGN OWNED BY {quote_identifier(login)} TO {quote_identifier(owner)}")
                 session.run(f"DROP OWNED BY {quote_identifier(login)}")  # only privileges remain
         with self.admin_session(backend, "postgres") as session:
             session.run(f"DROP ROLE IF EXISTS {quote_identifier(login)}")

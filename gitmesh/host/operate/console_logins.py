@@ -1,12 +1,13 @@
 """Temporary logins for `gitmesh exec --db`, for when a server has no connection left for a service.
 
-Such a login has the service's rights and no limit. On a full server it may also take a reserved connection,
-and gives up that privilege with its first statement. It is never the administrator's login, because the
-service's triggers and functions run in the operator's session and can undo SET ROLE.
+Such a login has the service's rights and no limit. On a full server it also has a privilege that lets it in,
+until its session has begun. It is never a superuser, because the service's triggers and functions run in the
+operator's session, and before PostgreSQL 17 a session that began as a superuser can always become one again.
 """
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -31,6 +32,11 @@ from gitmesh.host.runtimes.operator_exec import DatabaseLogin
 
 SERVER_ERRORS = (BackendDownError, BackendTimeoutError, RejectedError)
 _PROBE_SECONDS = 3.0
+_POLL_SECONDS = 0.01
+_HAS_SIGNED_IN = """
+SELECT count(*) FROM pg_stat_activity
+WHERE usename = :login AND backend_type = 'walsender' AND backend_start >= now()
+"""
 _DROP_RESERVATION = "REVOKE CONNECTION ADMIN, GRANT OPTION ON *.* FROM {}"
 
 
@@ -72,22 +78,48 @@ def _postgres_console(backend: Backend, console: DatabaseLogin, like: str) -> It
             session.run(f"CREATE ROLE {role}")
         session.run(f"GRANT {owner} TO {role}")
         expiry = session.one("SELECT to_json(now() + interval '5 minutes') #>> '{}'")
-        session.run(f"ALTER ROLE {role} LOGIN NOSUPERUSER VALID UNTIL '{expiry}'")
+        session.run(f"ALTER ROLE {role} LOGIN NOREPLICATION VALID UNTIL '{expiry}'")
         copy_settings(session, like, console.user)
         session.run(f"ALTER ROLE {role} SET role = {owner}")
         set_password(session, console.user, console.password)
         session.run("COMMIT")
     try:
         if _lacks_connection(backend, console):
-            with Postgres().admin_session(backend, "postgres") as session:
-                session.run(f"ALTER ROLE {role} SUPERUSER")
-            demote = f"SET ROLE NONE; ALTER ROLE {role} NOSUPERUSER; SET ROLE {owner};"
-            console = replace(console, first_statements=demote)
-        yield console
+            with _replication_connection(backend, console.user):
+                yield replace(console, client_options=("--dbname=replication=database",))
+        else:
+            yield console
     finally:
-        with suppress(*SERVER_ERRORS), Postgres().admin_session(backend, "postgres") as session:
-            session.run(f"ALTER ROLE {role} NOLOGIN NOSUPERUSER")
-            session.run(f"DROP ROLE {role}")
+        with suppress(*SERVER_ERRORS):
+            Postgres().drop_login(backend, console.database, console.user, at_once=False)
+
+
+@contextmanager
+def _replication_connection(backend: Backend, login: str) -> Iterator[None]:
+    """Let `login` open one replication connection, which accepts SQL and is outside `max_connections`.
+
+    The revocation is uncommitted until then. Its lock keeps the session from changing the login's password.
+    """
+    role, has_ended = quote_identifier(login), threading.Event()
+    with Postgres().admin_session(backend, "postgres") as session:
+        session.run(f"ALTER ROLE {role} REPLICATION")
+        session.run("BEGIN ISOLATION LEVEL READ COMMITTED")
+        session.run(f"ALTER ROLE {role} NOLOGIN NOREPLICATION")
+        revoking = threading.Thread(target=_commit_at_sign_in, args=(session, login, has_ended), daemon=True)
+        revoking.start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+            revoking.join()
+
+
+def _commit_at_sign_in(session: PostgresSession, login: str, has_ended: threading.Event) -> None:
+    """Commit and close `session`, so that its reserved connection is free for pulls."""
+    with suppress(*SERVER_ERRORS), session:
+        while not (session.one(_HAS_SIGNED_IN, login=login) or has_ended.wait(_POLL_SECONDS)):
+            session.run("SELECT pg_stat_clear_snapshot()")
+        session.run("COMMIT")
 
 
 @contextmanager
@@ -105,7 +137,7 @@ def _mariadb_console(backend: Backend, console: DatabaseLogin) -> Iterator[Datab
                 session.run("GRANT CONNECTION ADMIN ON *.* TO %s WITH GRANT OPTION", user)
             # SET ROLE makes the session read its privileges again.
             demote = f"{_DROP_RESERVATION.format('CURRENT_USER')}; SET ROLE NONE"
-            console = replace(console, first_statements=demote)
+            console = replace(console, client_options=(f"--init-command={demote}",))
         yield console
     finally:
         with suppress(*SERVER_ERRORS), MariaDB().admin_session(backend) as session:

@@ -29,14 +29,7 @@ CLIENTS = {
     '-h 127.0.0.1 -p "$port" --user "$user" -n "$name"',
 }
 """The shell command that starts each adapter's client in the container of its server."""
-_RUN_FIRST = {
-    # psql deletes its start-up file itself, and prints nothing for it.
-    "postgres": 'export PSQLRC="$file.sql"; printf "%s\\n" "\\! rm -f $PSQLRC" "\\set was_quiet :QUIET" '
-    '"\\set QUIET on" "$first" "\\set QUIET :was_quiet" > "$PSQLRC"',
-    "mariadb": 'set -- --init-command="$first" "$@"',
-}
-"""The shell command that makes each client begin its session with the statements in `$first`."""
-_READ_LOGIN = 'password=$(cat "$1") file=$1 port=$2 user=$3 name=$4 first=$5; rm -f "$1"; shift 5'
+_READ_LOGIN = 'password=$(cat "$1") port=$2 user=$3 name=$4; rm -f "$1"; shift 4'
 
 
 class DatabaseLogin(Struct, frozen=True):
@@ -47,7 +40,7 @@ class DatabaseLogin(Struct, frozen=True):
     user: str
     password: Secret
     database: str
-    first_statements: str = ""
+    client_options: tuple[str, ...] = ()
 
 
 def run_in_container(container: str, command: Sequence[str], user: str | None, *, terminal: bool) -> int:
@@ -84,19 +77,8 @@ def run_database_client(
 
 def client_command(login: DatabaseLogin, file: str) -> list[str]:
     """Return the command that reads the password from `file`, deletes that file and starts the client."""
-    prepare = f"{_RUN_FIRST[login.adapter]} || exit; " if login.first_statements else ""
-    script = f'{_READ_LOGIN}; {prepare}{CLIENTS[login.adapter]} "$@"'
-    return [
-        "sh",
-        "-c",
-        script,
-        "sh",
-        file,
-        str(login.port),
-        login.user,
-        login.database,
-        login.first_statements,
-    ]
+    script = f'{_READ_LOGIN}; {CLIENTS[login.adapter]} "$@"'
+    return ["sh", "-c", script, "sh", file, str(login.port), login.user, login.database, *login.client_options]
 
 
 def _run_attached(verb: str, arguments: Sequence[str], user: str | None, terminal: bool) -> int:

@@ -213,3 +213,24 @@ def test_console_has_only_the_rights_of_the_service(
         else "SELECT 1 FROM mysql.global_priv WHERE User = '{}' AND NOT JSON_VALUE(Priv, '$.account_locked')"
     )
     assert not server.administer(enabled.format(server.shop + CONSOLE_SUFFIX))
+
+
+@pytest.mark.parametrize("server", ["postgres"], indirect=True)
+@pytest.mark.parametrize("setting", ["work_mem = '5MB'", "default_transaction_read_only = on"])
+def test_console_keeps_no_privilege_that_let_it_in(server: SharedServer, tmp_path: Path, setting: str) -> None:
+    server.pull()
+    with server.connect(server.login) as session:
+        session.run(f"ALTER DATABASE {server.shop} SET {setting}")
+    attributes = "SELECT rolsuper OR rolreplication OR rolcanlogin FROM pg_roles WHERE rolname = session_user"
+    with server.leak(BackendFullError):
+        changed = server.console(tmp_path, f"SET SESSION AUTHORIZATION {server.backend.login}")
+        assert changed.returncode == 1, changed.stderr
+        assert server.console(tmp_path, f"SELECT pg_sleep(1); {attributes}").stdout.split() == ["f"]
+
+
+@pytest.mark.parametrize("server", ["postgres"], indirect=True)
+def test_service_owns_what_the_console_creates_as_itself(server: SharedServer, tmp_path: Path) -> None:
+    server.pull(1)
+    with server.leak(SessionLimitError) as (session,):
+        assert not server.console(tmp_path, "SET ROLE NONE; CREATE TABLE t AS SELECT 7").returncode
+        assert session.run("TABLE t") == [[7]]
