@@ -477,7 +477,7 @@ def _build_consumer_spec(
         asks=asks,
         guarded=guards.asked_by(client),
         connects=tuple(sorted(connects)),
-        connections=connection_limit(resolution.mesh, client, resolution.formats),
+        connections=connection_limit(client),
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves
         },

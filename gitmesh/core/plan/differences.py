@@ -76,7 +76,7 @@ def find_differences(
     found: list[Difference] = []
     for each in services:
         found += _service_differences(each)
-        found += _limit_differences(each, old, new)
+        found += _limit_differences(each, new)
     found += _compare(Scope.MESH, new.mesh.name, _mesh_facts(old), _mesh_facts(new))
     found += _node_differences(old.mesh, new.mesh, renamed)
     found += _definition_differences(old.mesh, new.mesh)
@@ -126,15 +126,21 @@ def _service_differences(sides: ServiceSides) -> Iterator[Difference]:
     yield from _compare(Scope.SERVICE, sides.id, before, after)
 
 
-def _limit_differences(sides: ServiceSides, old: Resolution, new: Resolution) -> Iterator[Difference]:
-    """Yield the changed connection limits. A new service that could have one also shows that it has none."""
+def _limit_differences(sides: ServiceSides, new: Resolution) -> Iterator[Difference]:
+    """Yield the changed connection limits. A new service that lacks one shows the value to add."""
     for name, binding in sides.new.bindings.items() if sides.new else ():
         earlier = sides.old.bindings.get(name) if sides.old else None
-        was = connection_limit(old.mesh, earlier, old.formats) if earlier else 0
-        now = connection_limit(new.mesh, binding, new.formats)
-        if was != now or (sides.old is None and initial_limit(new.mesh, binding, new.formats)):
+        key, was, now = (
+            limit_key(binding),
+            connection_limit(earlier) if earlier else 0,
+            connection_limit(binding),
+        )
+        if was != now:
             values = (str(was or _UNLIMITED) if earlier else None, str(now or _UNLIMITED))
-            yield Difference(Scope.SERVICE, sides.id, limit_key(binding), *values, is_text=False)
+            yield Difference(Scope.SERVICE, sides.id, key, *values, is_text=False)
+        elif sides.old is None and (usual := initial_limit(new.mesh, binding, new.formats)):
+            advice = f"{_UNLIMITED} (to limit it: gitmesh set {sides.id} {key}={usual})"
+            yield Difference(Scope.SERVICE, sides.id, key, None, advice, is_text=False)
 
 
 def _declared_facts(spec: AssignmentSpec) -> Iterator[Fact]:

@@ -27,14 +27,10 @@ def limit_key(binding: Binding) -> str:
     return f"{binding.requirement.name}.{CONNECTIONS}"
 
 
-def connection_limit(mesh: Mesh, binding: Binding, formats: str) -> int:
-    """Return the consumer's limit, or 0 for none. A preview has one even if its template does not."""
-    if not limit_settings(binding.contract):
-        return 0
-    value = binding.consumer.values.get(limit_key(binding))
-    if isinstance(value, int):
-        return value
-    return initial_limit(mesh, binding, formats) if binding.consumer.disposable else 0
+def connection_limit(binding: Binding) -> int:
+    """Return the consumer's limit, or 0 for none."""
+    value = binding.consumer.values.get(limit_key(binding)) if limit_settings(binding.contract) else None
+    return value if isinstance(value, int) else 0
 
 
 def initial_limit(mesh: Mesh, binding: Binding, formats: str) -> int:

@@ -55,7 +55,9 @@ def test_only_a_new_service_gets_a_limit():
     assert limits() == {"athens": 0, "delphi": 100}
     assert planned(before) == [("miniflux@delphi", None, "100")]
     run(f"set miniflux@delphi {KEY} --unset")
-    assert planned(before) == [("miniflux@delphi", None, "unlimited")]
+    ((_, _, advice),) = planned(before)
+    run(advice.partition("gitmesh ")[2].rstrip(")"))
+    assert limits()["delphi"] == 100
 
 
 def test_a_limit_changes_only_the_declaration_of_the_server():
@@ -68,13 +70,11 @@ def test_a_limit_changes_only_the_declaration_of_the_server():
         run(command)
 
 
-def test_a_preview_has_the_limit_of_its_template_or_the_default(world):
+def test_a_preview_has_the_limit_of_its_template(world):
     preview = "disposable: {of: miniflux, expires: '2040-01-01T00:00:00Z'}\n"
     world.write("assignments/athens/miniflux-pr-1.yaml", preview)
-    for expected in (100, 30):
-        resolution = resolved()
-        binding = resolution.bindings["miniflux-pr-1@athens", "database"]
-        assert connection_limit(resolution.mesh, binding, resolution.formats) == expected
+    for expected in (0, 30):
+        assert connection_limit(resolved().bindings["miniflux-pr-1@athens", "database"]) == expected
         world.edit("assignments/athens/miniflux.yaml", ["values", KEY], 30)
 
 
