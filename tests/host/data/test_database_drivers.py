@@ -11,22 +11,28 @@ import re
 import shutil
 import subprocess
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.data.handover import Enter, next_step
+from gitmesh.core.model.declaration import ConsumerSpec
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.core.model.transfer import TransferPhase as Phase
-from gitmesh.host.adapters.base import ResourceGoneError
+from gitmesh.host.adapters.base import ResourceGoneError, SessionLimitError
+from gitmesh.host.adapters.connection_usage import database_usage
+from gitmesh.host.adapters.mariadb_session import MariadbSession
+from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.data.drivers import database, mariadb, postgres
 from gitmesh.host.data.drivers.base import NotYetError, RehearsalError, TransferError
 from gitmesh.host.data.drivers.database_source import DatabaseSource
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
 from gitmesh.host.data.executor import Executor
 from gitmesh.host.data.journal import TransferJournal, begin_journal, load_journals
-from tests.host.restore.test_database_copy import SERVERS, consumer, credential, two_servers
+from tests.host.adapter_benches import eventually
+from tests.host.restore.test_database_copy import SERVERS, as_administrator, consumer, credential, two_servers
 from tests.host.sample_declaration import DECLARATION
 from tests.real import require
 
@@ -142,6 +148,28 @@ def test_writes_after_the_rehearsal_arrive_and_the_login_works(servers, root):
     change.adapter.confirm(change.pair.new, change.who, change.login)
     change.sql(NEW, "INSERT INTO notes VALUES (3)")
     assert (change.rows(OLD), change.rows(NEW)) == ([1, 2], [1, 2, 3])
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("declared", "expected"), [(0, 1), (5, 5)])
+def test_service_at_its_manual_limit_moves_with_it(servers, root, declared, expected):
+    change = ProviderChange(servers, root)
+    old, new, login = change.pair.old, change.pair.new, change.login
+    how = "CONNECTION LIMIT" if change.kind == "postgres" else "WITH MAX_USER_CONNECTIONS"
+    session = PostgresSession if change.kind == "postgres" else MariadbSession
+    arriving = replace(change.who, begins=False, connections=declared)
+    with suppress(ResourceGoneError):
+        change.adapter.ensure(new, arriving, login)
+    usage = partial(database_usage, "", change.kind, consumers=[ConsumerSpec("", change.name, "athens", "")])
+    eventually(lambda: not usage(old).consumers[0].connections)
+    as_administrator(old, f"ALTER USER {login.login} {how} 1")
+    with session(old.address, old.port, login.login, login.secret, change.name):
+        with pytest.raises(SessionLimitError):
+            change.rows(OLD)
+        change.run()
+    change.adapter.ensure(new, replace(arriving, applied_connections=declared), login)
+    assert change.rows(NEW) == [1]
+    assert usage(new).consumers[0].limit == expected
 
 
 def test_database_at_the_target_is_kept_until_purged(servers, root):

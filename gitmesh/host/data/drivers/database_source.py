@@ -6,8 +6,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.fsops import write
 from gitmesh.host.data.drivers.base import DUMP, PartContext, RehearsalError, TransferError
-from gitmesh.host.data.drivers.database import Database, RestoreError
+from gitmesh.host.data.drivers.database import LOGIN_LIMIT, Database, RestoreError
 from gitmesh.host.data.drivers.engines import ENGINES
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 
@@ -31,9 +32,11 @@ class DatabaseSource(Struct, frozen=True):
     def export(self, into: Path, *, final: bool) -> Path:
         name = f"{self.database.name} at {self.database.provider}"
         self.context.doing(f"dumping {name}" + ("" if final else " for a rehearsal"))
+        engine = ENGINES[self.database.server.adapter]
         try:
             with watch_restore(into, disk_alone=True):
-                ENGINES[self.database.server.adapter].export_dump(self.database, into / DUMP, final=final)
+                engine.export_dump(self.database, into / DUMP, final=final)
+            write(into / LOGIN_LIMIT, b"%d" % engine.login_limit(self.database))
         except (RestoreError, StoppedError, OSError) as error:
             why = f"the disk of {into} is nearly full" if isinstance(error, StoppedError) else error
             raise (TransferError if final else RehearsalError)(f"cannot dump {name}: {why}") from None

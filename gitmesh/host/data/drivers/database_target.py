@@ -14,6 +14,7 @@ from gitmesh.fsops import exclusive_lock, make_directory
 from gitmesh.host.data.drivers.backup_file import open_backup
 from gitmesh.host.data.drivers.base import DUMP, NoSpaceError, NotYetError, PartContext, RehearsalError
 from gitmesh.host.data.drivers.database import (
+    LOGIN_LIMIT,
     Database,
     Restore,
     Restored,
@@ -67,6 +68,7 @@ class DatabaseTarget(Struct, frozen=True):
     def stage(self, *, final: bool) -> None:
         if final:
             self._load()
+            self._adopt_login_limit()
             return
         try:
             self._load()
@@ -102,6 +104,14 @@ class DatabaseTarget(Struct, frozen=True):
             with self._watched() as restore:
                 self._engine.stage_dump(restore, head, dump)
                 restore.end_watch()
+
+    def _adopt_login_limit(self) -> None:
+        """Keep a moving login's manual limit, unless it has a limit here. Older sources send none."""
+        if self.file or self.context.transfer.copy_of or not (file := self.inbox() / LOGIN_LIMIT).exists():
+            return
+        text = file.read_bytes()
+        if text.isdigit() and int(text) and not self._engine.login_limit(self.database):
+            self._engine.limit_logins(self.database, int(text))
 
     @contextmanager
     def _watched(self) -> Iterator[Restore]:

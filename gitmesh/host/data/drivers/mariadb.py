@@ -45,6 +45,7 @@ _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
     "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
 )
+_LOGIN_LIMIT = "SELECT max_user_connections FROM mysql.user WHERE host = '%' AND user = '{}'"
 FLOAT_COLUMNS = """SELECT HEX(table_name), HEX(column_name) FROM information_schema.columns
 WHERE table_schema = '{0}' AND data_type = 'float' AND numeric_scale IS NULL AND is_generated = 'NEVER'
 AND table_name NOT IN (SELECT table_name FROM information_schema.views WHERE table_schema = '{0}')"""
@@ -95,6 +96,17 @@ def database_size(database: Database) -> int | None:
 
 def has_login(database: Database) -> bool:
     return f"{database.name}_a" in _query(database.server, _USERS)
+
+
+def login_limit(database: Database) -> int:
+    """Return the connection limit of the consumer's unlocked logins, or 0."""
+    queries = map(_LOGIN_LIMIT.format, _unlocked_logins(database))
+    return max((0, *map(int, _query(database.server, *queries))))
+
+
+def limit_logins(database: Database, limit: int) -> None:
+    for login in _unlocked_logins(database):
+        _query(database.server, f"ALTER USER {login} WITH MAX_USER_CONNECTIONS {limit}")
 
 
 def export_dump(database: Database, file: Path, *, final: bool) -> None:

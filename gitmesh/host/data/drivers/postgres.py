@@ -47,6 +47,7 @@ _DEFAULT_SETTINGS_WARNING = (
 )
 _SIZE = "SELECT pg_database_size(oid) FROM pg_database WHERE datname = '{}'"
 _CONNECTION_LIMIT = "SELECT datconnlimit FROM pg_database WHERE datname = '{}' AND datconnlimit > 0"
+_LOGINS = "FROM pg_roles WHERE rolname IN ('{0}_a', '{0}_b') AND rolcanlogin"
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
 
 
@@ -65,6 +66,17 @@ def database_size(database: Database) -> int | None:
 
 def has_login(database: Database) -> bool:
     return database.name in _query(database.server, "postgres", ROLES)
+
+
+def login_limit(database: Database) -> int:
+    """Return the connection limit of the consumer's enabled logins, or 0."""
+    query = f"SELECT greatest(max(rolconnlimit), 0) {_LOGINS.format(database.name)}"
+    return int(_query(database.server, "postgres", query)[0])
+
+
+def limit_logins(database: Database, limit: int) -> None:
+    for login in _query(database.server, "postgres", f"SELECT rolname {_LOGINS.format(database.name)}"):
+        _query(database.server, "postgres", f'ALTER ROLE "{login}" CONNECTION LIMIT {limit}')
 
 
 def export_dump(database: Database, file: Path, *, final: bool) -> None:
