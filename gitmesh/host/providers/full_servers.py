@@ -7,7 +7,13 @@ from collections.abc import Mapping
 from gitmesh.core.model.connection_limit import CONNECTIONS, default_limit
 from gitmesh.core.model.declaration import ConsumerSpec, ProvisionSpec
 from gitmesh.core.model.ids import assignment_of
-from gitmesh.host.adapters.base import Backend, BackendDownError, BackendTimeoutError, RejectedError, parse_login
+from gitmesh.host.adapters.base import (
+    Backend,
+    BackendDownError,
+    BackendTimeoutError,
+    RejectedError,
+    parse_login,
+)
 from gitmesh.host.adapters.connection_usage import COUNTED_ADAPTERS
 from gitmesh.host.providers.backends import describe_backend
 

@@ -78,7 +78,17 @@ def run_database_client(
 def client_command(login: DatabaseLogin, file: str) -> list[str]:
     """Return the command that reads the password from `file`, deletes that file and starts the client."""
     script = f'{_READ_LOGIN}; {CLIENTS[login.adapter]} "$@"'
-    return ["sh", "-c", script, "sh", file, str(login.port), login.user, login.database, *login.client_options]
+    return [
+        "sh",
+        "-c",
+        script,
+        "sh",
+        file,
+        str(login.port),
+        login.user,
+        login.database,
+        *login.client_options,
+    ]
 
 
 def _run_attached(verb: str, arguments: Sequence[str], user: str | None, terminal: bool) -> int:

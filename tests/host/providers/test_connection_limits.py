@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -11,7 +12,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.backup import dump_login
+from gitmesh.app.services.exec import _with_connection
+from gitmesh.core.model.backup import DumpSpec
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, CheckSpec, ConsumerSpec, ProvisionSpec
 from gitmesh.core.model.rotation import Phase
@@ -19,13 +21,16 @@ from gitmesh.host.adapters.base import CONSOLE_SUFFIX, BackendFullError, Session
 from gitmesh.host.adapters.connection_usage import database_usage
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.backup.dumps import DatabaseFacts, _client_command
 from gitmesh.host.backup.logins import reconcile_dump_logins
+from gitmesh.host.data.drivers.database import LoadLogin
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.operate.console_logins import usable_login
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.pull.provider_readiness import provider_problem
 from gitmesh.host.pull.reporting.conditions import provision_conditions
 from gitmesh.host.runtimes.operator_exec import DatabaseLogin, client_command
+from gitmesh.trust.secret import Secret
 from tests.host.adapter_benches import PostgresBench, consumer, eventually
 from tests.host.providers.test_provision import ADMIN, DECLARATION, RUNNING, secret, spec, to_vault
 from tests.host.server_benches import MariaDBBench
@@ -112,6 +117,13 @@ class SharedServer:
         version = SimpleNamespace(id="shop@athens", spec=AssignmentSpec(self.shop, checks=checks))
         return provider_problem(self.declaration, Values(secrets={SHOP: self.value}), version)
 
+    def dump(self, password: Secret) -> str:
+        """Run the client command of a backup."""
+        at = {"address": self.backend.address, "port": self.backend.port, "name": self.shop}
+        spec = DumpSpec(engine=self.engine, provider=SERVER, image="", password="", **at)
+        command, feed = LoadLogin("", password).authenticate(_client_command(spec, DatabaseFacts(0)), ())
+        return subprocess.check_output(command, input=b"".join(feed)).decode()
+
     def console(self, folder: Path, statement: str) -> subprocess.CompletedProcess[str]:
         with usable_login(self.backend, self.login) as login:
             (file := folder / "password").write_bytes(login.password.reveal())
@@ -160,8 +172,7 @@ def test_service_at_its_limit_is_named_and_can_be_dumped(server: SharedServer) -
         done = server.pull(3)
         assert [subject for subject, _ in done.failed] == [SHOP]
         assert done.confirms[SHOP].applied and not done.waiting
-        with server.connect(replace(server.login, user=dump_login(server.shop), password=secret(3).value)):
-            pass
+        assert "CREATE DATABASE" in server.dump(secret(3).value)
         if idle:  # a node with many consumers tests only those whose fingerprint changes
             seen = server.adapter.observe(server.backend)
             assert [name for name in seen if seen[name] != idle[name]] == [server.shop]
@@ -217,7 +228,9 @@ def test_console_has_only_the_rights_of_the_service(
 
 @pytest.mark.parametrize("server", ["postgres"], indirect=True)
 @pytest.mark.parametrize("setting", ["work_mem = '5MB'", "default_transaction_read_only = on"])
-def test_console_keeps_no_privilege_that_let_it_in(server: SharedServer, tmp_path: Path, setting: str) -> None:
+def test_console_keeps_no_privilege_that_let_it_in(
+    server: SharedServer, tmp_path: Path, setting: str
+) -> None:
     server.pull()
     with server.connect(server.login) as session:
         session.run(f"ALTER DATABASE {server.shop} SET {setting}")
@@ -234,3 +247,13 @@ def test_service_owns_what_the_console_creates_as_itself(server: SharedServer, t
     with server.leak(SessionLimitError) as (session,):
         assert not server.console(tmp_path, "SET ROLE NONE; CREATE TABLE t AS SELECT 7").returncode
         assert session.run("TABLE t") == [[7]]
+
+
+@pytest.mark.parametrize("server", ["postgres"], indirect=True)
+def test_lost_connection_leaves_no_console_login(server: SharedServer) -> None:
+    server.pull()
+    with server.leak(BackendFullError):
+        with pytest.raises(KeyboardInterrupt), _with_connection(server.login, server.backend) as login:
+            signal.raise_signal(signal.SIGTERM)
+        assert login.user != server.login.user
+        assert not server.administer(f"SELECT 1 FROM pg_roles WHERE rolname = '{login.user}'")
