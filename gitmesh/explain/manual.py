@@ -18,7 +18,7 @@ from gitmesh.assets import ASSETS, asset
 CITATION = re.compile(r"`gitmesh help ([a-z][\w-]*)(?: ([\w-]+))?`")
 """Matches a citation's topic and section, and also the help of a command."""
 GUIDE_SUFFIX = "-guide"
-_COMMAND_NAMES = ("overview", "rollback", "trust", "upgrade")
+_COMMAND_NAMES = ("logs", "overview", "rollback", "trust", "upgrade")
 """The pages that are named like a command. Their topics end in `GUIDE_SUFFIX`."""
 _MOVED_PAGES = ("compatibility", "moved-pages")
 
