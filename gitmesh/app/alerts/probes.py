@@ -20,12 +20,12 @@ from msgspec import Struct, field
 
 from gitmesh.app.alerts.background import in_background
 from gitmesh.app.nodes.site import request_page, tls_context
+from gitmesh.core.model.request_log import PROBE_AGENT
 from gitmesh.host.data.drivers.rsync import PORTS
 from gitmesh.host.node.port_probe import Reply, probe_ports
 from gitmesh.report.findings import SiteFailure
 from gitmesh.report.watchlist import WatchedSite, Watchlist
 
-USER_AGENT = "gitmesh-alerts"
 NODE_PORTS = (22, 443, PORTS[-1])
 """A refusal also shows that the node is up. With ufw, gitmesh opens the last port to WireGuard peers."""
 _REQUEST_SECONDS = 8
@@ -118,7 +118,7 @@ def _visit(site: WatchedSite, worst: Approach) -> Visit:
         try:
             context = _context(verified=approach.is_verified)
             code = request_page(
-                host, url.netloc, url.path, context, _REQUEST_SECONDS, agent=USER_AGENT
+                host, url.netloc, url.path, context, _REQUEST_SECONDS, agent=PROBE_AGENT
             ).status
         except ssl.SSLCertVerificationError as error:
             why = f"its certificate is invalid: {error.verify_message}"
