@@ -103,6 +103,10 @@ def check_reverted(house: RecipeRunner) -> None:
     assert b"git.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
 
 
+def check_history_listed(house: RecipeRunner) -> None:
+    assert git(house.world.mesh, "rev-parse", "HEAD")[:10] in house.said
+
+
 def check_moved(house: RecipeRunner) -> None:
     declared = house.world.deployed()
     assert b"gitea@delphi" in declared["nodes/delphi/declaration.json"]
@@ -194,6 +198,7 @@ RECIPE_CHECKS: dict[str, Callable[[RecipeRunner], None]] = {
     "Adopt running containers": check_adopted,
     "Pause a node for maintenance": check_paused,
     "Roll back a service": check_reverted,
+    "Return to an earlier deployment": check_history_listed,
     "Move a service to another node": check_moved,
     "Upgrade PostgreSQL manually": check_upgraded,
     "Reindex PostgreSQL after a base image change": check_reindexed,
@@ -233,7 +238,7 @@ WITH_SERVER = ("Restore a database", "Reindex PostgreSQL")
     ],
 )
 def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> None:
-    if title == "Roll back a service":
+    if title in ("Roll back a service", "Return to an earlier deployment"):
         house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
         house.world.commit_push("another name")
         house.run(AS_THE_HOOK)

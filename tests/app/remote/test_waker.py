@@ -28,7 +28,7 @@ def test_slow_nodes_are_bounded_and_disconnected(tmp_path: Path, monkeypatch: py
     (tmp_path / "ssh").write_text(SSH)
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    with closing(Waker(Mock(mesh=Mock(nodes={})))) as waker:
+    with closing(Waker(Mock(folder=tmp_path, mesh=Mock(nodes={})))) as waker:
         for node in ("slow", "down", "up", *(f"slow{number}" for number in range(20))):
             waker.wake(node, tag=7)
         for _ in range(600):
@@ -44,7 +44,7 @@ def test_reading_a_secret_reuses_the_login(tmp_path: Path, monkeypatch: pytest.M
     (tmp_path / "ssh").write_text('#!/bin/sh\necho "$@" >> "$0.log"\n')
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    with closing(Waker(Mock(mesh=Mock(nodes={})))) as waker:
+    with closing(Waker(Mock(folder=tmp_path, mesh=Mock(nodes={})))) as waker:
         waker.wake("up")
         waker.wait(30)
     read_secret(Route("up"), "gitea@up.admin")
