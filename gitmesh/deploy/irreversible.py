@@ -15,7 +15,6 @@ from pathlib import Path
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
-from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves
 from gitmesh.repo.git.history import files_at, removed_files
 from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.transport import DamagedRepoError
@@ -36,6 +35,8 @@ def find_reversals(
 
     `files` are based on the commit `tip` (default: `deployed`). Only descendants of `deployed` are checked.
     """
+    from gitmesh.deploy.commit_refusals import hidden_revocations, unsigned_role_moves  # unused by status
+
     if not _descends(clone, tip or deployed, deployed):
         return ()
     try:

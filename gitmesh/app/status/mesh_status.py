@@ -55,7 +55,6 @@ from gitmesh.report.safe import safe
 from gitmesh.report.service_facts import service_facts
 from gitmesh.report.status import FAILED, RETIRED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
-from gitmesh.report.what_if import is_restorable
 from gitmesh.report.wording import join_with_and, short_time
 from gitmesh.trust.applied import is_applied
 from gitmesh.trust.canonical import digest
@@ -591,6 +590,8 @@ def _unreported_status(
 
 def _revoked_status(name: str, assignments: Sequence[str], known: Node | None, record: Record) -> NodeStatus:
     """Return a revoked node's status, ignoring its reports."""
+    from gitmesh.report.what_if import is_restorable  # most meshes have no revoked node
+
     successor = known.successor if known and not known.enrol and is_restorable(name, record) else None
     removal = lost_node_command(name, successor) if successor else ""
 

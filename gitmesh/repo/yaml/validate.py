@@ -30,7 +30,6 @@ from gitmesh.core.model.refusal import (
     as_fixes,
     fill_fix,
 )
-from gitmesh.repo.yaml.compose_hints import compose_key_hint, compose_value_hint
 from gitmesh.repo.yaml.root_causes import intended_key, nearest_choice, root_violations, unknown_keys
 from gitmesh.repo.yaml.strict import format_keys, printable_name
 
@@ -144,6 +143,8 @@ def _validate_pattern(
 
 def _violation_refusals(file: str, error: Violation) -> Iterator[Refusal]:
     """Yield the refusals for one violation, narrowing alternatives to the intended form."""
+    from gitmesh.repo.yaml.compose_hints import compose_value_hint  # valid files need no hints
+
     keys = tuple(error.absolute_path)
     message = error.schema.get("errorMessage") if isinstance(error.schema, Mapping) else None
     match error.validator:
@@ -193,6 +194,8 @@ def _unknown_key_refusal(
     file: str, keys: tuple[str | int, ...], close: str | None, known: Sequence[str], value: Json = None
 ) -> Refusal:
     """Return an unknown-key refusal. Repeats of the key within the file share one root cause."""
+    from gitmesh.repo.yaml.compose_hints import compose_key_hint  # valid files need no hints
+
     message, answer = "unknown key", compose_key_hint(file, keys, value)
     edits: tuple[Respell | Drop, ...] = () if answer else (Drop(),)
     if answer is None and close:
