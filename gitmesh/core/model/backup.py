@@ -171,6 +171,8 @@ class SavedDump(Struct, frozen=True, kw_only=True):
     tables: int
     preload: str = ""
     """PostgreSQL's `shared_preload_libraries`, without which some extensions do not load."""
+    connection_limit: int = 0
+    """The limit of the service's login, which the dump lacks, or 0. Format 0.5.0 added it."""
 
 
 class SavedBucket(Struct, frozen=True):

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
@@ -39,6 +39,8 @@ _POSTGRES_FACTS = """SELECT count(*), current_setting('shared_preload_libraries'
 FROM pg_catalog.pg_stat_user_tables WHERE schemaname !~ '^pg_temp'"""
 _MARIADB_ENGINES = """SELECT engine FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_type NOT IN ('VIEW', 'SEQUENCE')"""
+_POSTGRES_LIMITS = "SELECT rolname, rolconnlimit FROM pg_catalog.pg_roles WHERE rolcanlogin"
+_MARIADB_LIMITS = "SELECT User, max_user_connections FROM mysql.user WHERE Host = '%%' AND User IN (%s, %s)"
 
 
 class DatabaseFacts(Struct, frozen=True):
@@ -48,24 +50,37 @@ class DatabaseFacts(Struct, frozen=True):
     preload: str = ""
     transactional: bool = True
     skipped_views: tuple[str, ...] = ()
+    connection_limit: int = 0
 
 
 def inspect_source(spec: DumpSpec, password: Secret) -> DatabaseFacts:
     """Sign in with the dump login and describe the database. Raises `BackupError`."""
     login = (spec.address, spec.port, dump_login(spec.name), password, spec.name)
+    service_logins, limit = (f"{spec.name}_a", f"{spec.name}_b"), 0
     with _source_errors(spec):
         if spec.engine == "mariadb":
             with MariadbSession(*login, limit=30) as mariadb:
                 engines = [row[0] for row in mariadb.run(_MARIADB_ENGINES)]
                 views = tuple(invalid_views(mariadb))
-            return DatabaseFacts(len(engines), transactional=set(engines) <= {"InnoDB"}, skipped_views=views)
+                with suppress(RejectedError):  # a provider before 0.5.0 does not grant this
+                    limit = _highest_limit(mariadb.run(_MARIADB_LIMITS, *service_logins), service_logins)
+            transactional = set(engines) <= {"InnoDB"}
+            return DatabaseFacts(
+                len(engines), transactional=transactional, skipped_views=views, connection_limit=limit
+            )
         try:
             session = PostgresSession(*login, tls="disable", limit=30)
         except NeedsTlsError:
             session = PostgresSession(*login, tls="require", limit=30)
         with session:
             ((tables, preload),) = session.run(_POSTGRES_FACTS)
-        return DatabaseFacts(int(str(tables)), str(preload))
+            limit = _highest_limit(session.run(_POSTGRES_LIMITS), service_logins)
+        return DatabaseFacts(int(str(tables)), str(preload), connection_limit=limit)
+
+
+def _highest_limit(rows: Iterable[Sequence[object]], logins: Sequence[str]) -> int:
+    """Return the highest limit of `logins` in rows of a login and its limit, or 0."""
+    return max([0, *(int(str(limit)) for login, limit in rows if login in logins)])
 
 
 def find_omissions(spec: DumpSpec, password: Secret) -> dict[str, str]:

@@ -22,6 +22,7 @@ _POSTGRES_LOGINS = """SELECT rolname, rolcanlogin AND EXISTS (
 FROM pg_roles login WHERE starts_with(rolname, :prefix)"""
 _MARIADB_LOGINS = "SELECT User, authentication_string FROM mysql.user WHERE User LIKE %s"
 _MAY_EXECUTE = "SELECT User FROM mysql.db WHERE Execute_priv = 'Y'"
+_MAY_READ_LIMITS = "SELECT User FROM mysql.tables_priv WHERE Db = 'mysql' AND Table_name = 'user'"
 _MARIADB_RIGHTS = "SELECT, SHOW VIEW, TRIGGER, EVENT, LOCK TABLES, EXECUTE"
 """A view that calls a function cannot be dumped without EXECUTE, which the logins of 0.3.0 lack."""
 _SYSTEM_DATABASES = {"postgres", "information_schema", "mysql", "performance_schema", "sys"}
@@ -70,13 +71,15 @@ def _reconcile_mariadb(backend: Backend, passwords: Mapping[str, Secret], kept: 
         hashes = {str(user): stored for user, stored in session.run(_MARIADB_LOGINS, dump_login("%"))}
         for login in hashes.keys() - set(map(dump_login, (*passwords, *kept))):
             session.run("DROP USER %s", login)
-        may_execute = {row[0] for row in session.run(_MAY_EXECUTE)}
+        granted = {row[0] for row in session.run(_MAY_EXECUTE)}
+        granted &= {row[0] for row in session.run(_MAY_READ_LIMITS)}
         for name, password in passwords.items():
             login, target = dump_login(name), "`{}`.*".format(name.replace("_", r"\_"))
-            if hashes.get(login) == password_hash(password) and login in may_execute:
+            if hashes.get(login) == password_hash(password) and login in granted:
                 continue
             session.set_password("CREATE USER IF NOT EXISTS %s ACCOUNT LOCK", login)
             session.run(f"GRANT {_MARIADB_RIGHTS} ON {target} TO %s", login)
+            session.run("GRANT SELECT (User, Host, max_user_connections) ON mysql.user TO %s", login)
             try:
                 session.run(f"GRANT SHOW CREATE ROUTINE ON {target} TO %s", login)
             except RejectedError:  # before MariaDB 11.3

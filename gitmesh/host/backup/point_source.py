@@ -31,6 +31,7 @@ from gitmesh.host.data.drivers.base import (
     TransferError,
 )
 from gitmesh.host.data.drivers.bucket_index import INDEX
+from gitmesh.host.data.drivers.database import LOGIN_LIMIT
 from gitmesh.host.data.drivers.rsync import run_to_end
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.data.journal import TRANSFERS, load_state, save_state
@@ -222,6 +223,9 @@ class PointSource(Struct, frozen=True):
             merge(restored, into)
         elif restored.exists():  # a killed process may have moved it already
             restored.rename(into / DUMP)
+        if self.context.part.target.kind is Storage.DATABASE:
+            limit = manifest.databases[self._saved_name(manifest)].connection_limit
+            fsops.write(into / LOGIN_LIMIT, b"%d" % limit)
 
     def _recorded_extent(self, manifest: Manifest) -> Extent | None:
         """Return the extent in the manifest, or None if the part must be measured."""

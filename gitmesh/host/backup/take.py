@@ -48,6 +48,8 @@ class PointRequest(Struct, frozen=True, kw_only=True):
     in_containers: bool
     scratch: str = SCRATCH
     key_spool: str = KEY_SPOOL
+    saves_limits: bool = False
+    """Whether the mesh has format 0.5.0. Older nodes reject a manifest with connection limits."""
     extended: bool = False
     """Whether the mesh has format 0.4.0, which part sizes and the following fields need."""
     live: Mapping[str, tuple[str, ...]] = {}
@@ -156,6 +158,7 @@ class _Round:
                 path=str(dump.file),
                 tables=min(before.tables, after.tables),  # a migration may have dropped some meanwhile
                 preload=before.preload,
+                connection_limit=after.connection_limit if self._request.saves_limits else 0,
             )
         return saved
 

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.core.data.handover import Enter, next_step
+from gitmesh.core.model.backup import DumpSpec, Manifest
 from gitmesh.core.model.declaration import ConsumerSpec
 from gitmesh.core.model.transfer import Endpoint, Part, Storage, Transfer
 from gitmesh.core.model.transfer import TransferPhase as Phase
@@ -25,13 +26,20 @@ from gitmesh.host.adapters.base import ResourceGoneError, SessionLimitError
 from gitmesh.host.adapters.connection_usage import database_usage
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.backup.logins import reconcile_dump_logins
+from gitmesh.host.backup.point_source import PointSource
+from gitmesh.host.backup.points import MANIFEST
 from gitmesh.host.data.drivers import database, mariadb, postgres
 from gitmesh.host.data.drivers.base import NotYetError, RehearsalError, TransferError
 from gitmesh.host.data.drivers.database_source import DatabaseSource
 from gitmesh.host.data.drivers.database_target import DatabaseTarget
+from gitmesh.host.data.drivers.engines import ENGINES
 from gitmesh.host.data.executor import Executor
 from gitmesh.host.data.journal import TransferJournal, begin_journal, load_journals
 from tests.host.adapter_benches import eventually
+from tests.host.backup.cheap_keys import use_cheap_keys
+from tests.host.backup.storage_servers import rest_storage
+from tests.host.backup.test_points import KEY, created, take
 from tests.host.restore.test_database_copy import SERVERS, as_administrator, consumer, credential, two_servers
 from tests.host.sample_declaration import DECLARATION
 from tests.real import require
@@ -170,6 +178,52 @@ def test_service_at_its_manual_limit_moves_with_it(servers, root, declared, expe
     change.adapter.ensure(new, replace(arriving, applied_connections=declared), login)
     assert change.rows(NEW) == [1]
     assert usage(new).consumers[0].limit == expected
+
+
+class OpenedPoint(PointSource, frozen=True):
+    """A point whose repository is given in place of the node's bundle."""
+
+    @contextmanager
+    def _opened(self):
+        yield self.bundle, self._manifest(self.bundle)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("saves_limits", "occupied", "manual", "expected"),
+    [(True, False, 7, 7), (True, True, 7, 0), (False, False, 7, 0), (True, False, 2**31 - 1, 0)],
+    ids=["new-server", "same-server", "older-point", "absurd"],
+)
+def test_restore_point_brings_the_manual_limit_to_a_new_server(
+    servers, root, monkeypatch, saves_limits, occupied, manual, expected
+):
+    change = ProviderChange(servers, root, occupied=occupied)
+    old, name = change.pair.old, change.name
+    how = "CONNECTION LIMIT" if change.kind == "postgres" else "WITH MAX_USER_CONNECTIONS"
+    as_administrator(old, f"ALTER USER {change.login.login} {how} {manual}")
+    reconcile_dump_logins(change.kind, old, {name: KEY})
+    where = {"provider": "store@sparta", "address": old.address, "port": old.port}
+    spec = DumpSpec(engine=change.kind, image="", name=name, password="", **where)
+    use_cheap_keys(monkeypatch, root.path / "storage")
+    with rest_storage(root.path / "storage") as storage:
+        repository = created(replace(storage, cache=root.path / "cache"))
+        point = take(
+            repository,
+            root.path / "data",
+            manifest=Manifest(assignment="app@athens", commit="c"),
+            databases={"database": (spec, KEY)},
+            saves_limits=saves_limits,
+        )
+        assert (b"connection-limit" in repository.dump(point.id, MANIFEST)) == saves_limits
+        part = Part("database", Endpoint(Storage.POINT, "athens", point.id), change.endpoint(NEW))
+        context = change.executor().context(part)
+        target = DatabaseTarget(context, change.database(NEW))
+        OpenedPoint(context, repository).export(target.inbox(), final=True)
+    target.stage(final=True)
+    target.promote()
+    change.adapter.ensure(change.pair.new, replace(change.who, begins=False), change.login)
+    assert change.rows(NEW) == [1]
+    assert ENGINES[change.kind].login_limit(change.database(NEW)) == expected
 
 
 def test_database_at_the_target_is_kept_until_purged(servers, root):

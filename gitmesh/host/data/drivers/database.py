@@ -28,7 +28,7 @@ from gitmesh.trust.secret import Secret
 STAGING_SUFFIX = "_being_brought_over"
 """The suffix of the database into which a dump is loaded first. It is longer than any identity."""
 LOGIN_LIMIT = "connection-limit"
-"""The file beside a moving database's dump that holds its login's limit, or 0. Dumps contain no logins."""
+"""The file beside a moved or restored dump that holds its login's limit, or 0. Dumps contain no logins."""
 _DEFAULT_DATA_PATHS = ("/var/lib/postgresql", "/var/lib/mysql")
 
 

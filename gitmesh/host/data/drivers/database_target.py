@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
@@ -25,6 +26,9 @@ from gitmesh.host.data.drivers.database import (
 from gitmesh.host.data.drivers.engines import ENGINES, DatabaseEngine
 from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 from gitmesh.host.node.home import HOME
+
+_LIMIT = re.compile(rb"[1-9][0-9]{0,8}")
+"""A limit that both engines accept. Another node wrote it, so anything else is ignored."""
 
 
 class _ServerDiskFullError(RestoreError, NoSpaceError):
@@ -67,8 +71,8 @@ class DatabaseTarget(Struct, frozen=True):
 
     def stage(self, *, final: bool) -> None:
         if final:
-            self._load()
             self._adopt_login_limit()
+            self._load()
             return
         try:
             self._load()
@@ -106,11 +110,14 @@ class DatabaseTarget(Struct, frozen=True):
                 restore.end_watch()
 
     def _adopt_login_limit(self) -> None:
-        """Keep a moving login's manual limit, unless it has a limit here. Older sources send none."""
+        """Keep an arriving login's manual limit, unless it has a limit here. Older sources send none."""
         if self.file or self.context.transfer.copy_of or not (file := self.inbox() / LOGIN_LIMIT).exists():
             return
+        is_restore = not self.context.part.source.is_live
+        if is_restore and self._engine.database_size(self.database) is not None:
+            return  # the login stayed on this server, and its limit may have been removed since the backup
         text = file.read_bytes()
-        if text.isdigit() and int(text) and not self._engine.login_limit(self.database):
+        if _LIMIT.fullmatch(text) and not self._engine.login_limit(self.database):
             self._engine.limit_logins(self.database, int(text))
 
     @contextmanager

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.core.data.handover import OUTCOMES
 from gitmesh.core.model.backup import DAY, BackupStatus, Manifest, Point
 from gitmesh.core.model.declaration import AssignmentSpec
-from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, V0_5, can_read
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.model.transfer import Storage, TransferPhase
@@ -238,6 +238,7 @@ class ApplicationBackup(BackupJob):
             in_containers=self.in_containers,
             scratch=self.scratch,
             key_spool=self.key_spool,
+            saves_limits=can_read(self.bundle.verified.deploy.formats or FIRST_RELEASE, V0_5),
             extended=can_read(self.bundle.verified.deploy.formats or FIRST_RELEASE, V0_4),
             live=chosen.live,
             may_pause=bool(applied.stopped) or now >= self.state.next_pause,
