@@ -14,9 +14,10 @@ from gitmesh.trust.secret import Secret
 class TerminalAlertPrompter:
     """An `AlertPrompter` that asks in the terminal. URLs are hidden, because they grant access."""
 
-    def ask_alerts(self, *, is_set_up: bool, has_relay: bool) -> AlertChoices:
+    def ask_alerts(self, *, is_set_up: bool, has_failed: bool, has_relay: bool) -> AlertChoices:
+        state = "The last test failed" if has_failed else "Alerts are set up"
         if is_set_up and not click.confirm(
-            "Alerts are set up. Change where they go, instead of only testing?"
+            f"{state}. Change where alerts go, instead of only testing?", default=has_failed
         ):
             return AlertChoices()
         values, secrets, without = dict[str, str](), dict[str, Secret](), list[str]()

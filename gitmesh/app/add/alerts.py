@@ -6,6 +6,7 @@ import shlex
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 from typing import Protocol
 from urllib.parse import urlsplit
 
@@ -13,6 +14,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh import fsops
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.nodes.site import Site
@@ -24,6 +26,7 @@ from gitmesh.app.waiting.await_deployment import Outcome, await_deployment
 from gitmesh.app.waiting.await_service import not_ready_error
 from gitmesh.app.waiting.sync_rounds import Goal, Round
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.catalogue.bundled import module_path, named_release, origin_of
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.condition import Reason
@@ -52,7 +55,7 @@ class AlertChoices(Struct, frozen=True):
 
 
 class AlertPrompter(Protocol):
-    def ask_alerts(self, *, is_set_up: bool, has_relay: bool) -> AlertChoices:
+    def ask_alerts(self, *, is_set_up: bool, has_failed: bool, has_relay: bool) -> AlertChoices:
         """Ask where alerts go. The result is empty if the operator keeps the current settings."""
 
 
@@ -75,7 +78,9 @@ class AlertSetup(Struct, frozen=True):
         current = next(iter(tree.assignments_of(self.name)), None)
         setup = self
         if prompter and self.wishes == AssignOptions() and not self.secrets:
-            setup = self._with(prompter.ask_alerts(is_set_up=bool(current), has_relay=_has_relay(tree.mesh)))
+            has_failed, has_relay = _failed_test_marker(tree, self.name).exists(), _has_relay(tree.mesh)
+            choices = prompter.ask_alerts(is_set_up=bool(current), has_failed=has_failed, has_relay=has_relay)
+            setup = self._with(choices)
         for name in _URL_SECRETS:
             if name in setup.secrets and not is_web_url(
                 setup.secrets[name].reveal().decode(errors="replace")
@@ -164,6 +169,11 @@ class AlertSetup(Struct, frozen=True):
             )
 
 
+def _failed_test_marker(checkout: Checkout, name: str) -> Path:
+    """Return a file that exists if this clone's last test failed. The node reports that a minute later."""
+    return OperatorClone(checkout.folder).git_path("--git-common-dir") / f"gitmesh-failed-test-{name}"
+
+
 def _check_format(tree: Checkout) -> None:
     if not can_read(named_release(tree.files), V0_5):
         fix = raise_release_fix(tree.mesh.gitmesh, "run this command again", V0_5)
@@ -202,6 +212,8 @@ def await_test_message(
         each for each in (node, node_of(result.last.status.vault)) if each in result.last.unreachable
     ]
     outcome = None if unreachable else _run_job(after, id_, int(time.monotonic() - began))
+    marker = _failed_test_marker(after, module_of(id_))
+    fsops.remove(marker)
     if outcome is None:
         return [
             f"warning: the test message is unconfirmed, which needs root's SSH login on "
@@ -209,6 +221,7 @@ def await_test_message(
             f"{node} sends one to each new destination within minutes; if none arrives, run: gitmesh status"
         ]
     if outcome.errors:
+        fsops.write(marker, b"", 0o644)
         problems = "\n".join(outcome.errors)
         raise CommandError(
             f"{id_} is deployed, but its test failed:\n{problems}\nto correct it or retry:", again

@@ -11,6 +11,7 @@ from gitmesh.core.model.mesh import PRODUCTION, Mesh, ProviderKind
 from gitmesh.core.model.route import with_sign_in
 from gitmesh.core.resolve.candidates import candidates_of
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.report.status import ALERTS
 
 
 class Connection(Struct, frozen=True, kw_only=True):
@@ -51,6 +52,8 @@ def connections(resolution: Resolution, id_: str) -> Iterator[Connection]:
                     )
             elif not wanted.optional or mesh.contracts[wanted.contract].keeps_content:
                 continue  # switching a service's storage would leave its data behind
+            elif consumer.source_module == ALERTS:
+                continue  # `add alerts` connects the relay if a destination needs it
             elif (candidates := candidates_of(mesh, wanted, consumer.environment)).able:
                 yield Connection(
                     requirement=subject,

@@ -22,6 +22,7 @@ from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.status.webhook import request_url, trusting
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.commands import start
+from gitmesh.cli.commands.add import add as add_command
 from gitmesh.core.model.notices import DueNotices, NoticeHistory
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.validate import check
@@ -223,6 +224,18 @@ def test_start_offers_alerts_which_follow_a_move(mesh, monkeypatch):
         mesh.deploy()
         mesh.round()
         assert not run_job(mesh, "sparta").errors and len(hook.texts()) == 1
+
+
+def test_default_is_a_new_url_only_after_a_failed_test(mesh, tmp_path, monkeypatch):
+    with serving_webhook() as wrong, serving_webhook() as right:
+        wrong.code = 404
+        add(mesh, "alerts", "--yes", secret(tmp_path, "webhook", wrong.url), code=1)
+        monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
+        for typed in (f"\n\n{right.url}\n\ny\n", "\n"):
+            done = CliRunner().invoke(add_command, ["alerts", "--repo", str(mesh.mesh)], input=typed)
+            assert done.exit_code == 0, done.output
+        assert right.texts()
+        assert add_json(mesh, "alerts")["connections"] == []
 
 
 def test_email_uses_the_relay_of_the_mesh(mesh, tmp_path):
