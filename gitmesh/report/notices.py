@@ -31,6 +31,8 @@ _DISCORD_SUPPRESS_EMBEDS = 4
 _MAX_SUBJECT = 100
 _HEAD_BYTES, _TAIL_BYTES = 300, 500
 """What a long notice keeps. It starts with the problem, and ends with the advice."""
+_END_OF_HEADLINE = re.compile(r"\n|[:;] |, (?=\d|so )")
+"""Where a notice turns from the problem to its details, effects and advice."""
 _GROUP_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 
 
@@ -129,7 +131,7 @@ def _notice_texts(news: DueNotices) -> list[str]:
     notices = [
         *(each.text for each in news.new.values()),
         *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
-        *(f"resolved: {each.text}" for each in news.over.values()),
+        *(f"resolved: {_END_OF_HEADLINE.split(each.text)[0]}" for each in news.over.values()),
     ]
     return list(dict.fromkeys(notices))  # an expiry's stages share one text
 

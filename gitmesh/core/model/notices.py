@@ -13,7 +13,10 @@ from msgspec.structs import replace
 
 
 class NoticeHistory(Struct, frozen=True):
-    """When a problem began, was last notified (`told`) and cleared (`gone`); Unix times, or 0."""
+    """When a problem began, was last notified (`told`) and cleared (`gone`); Unix times, or 0.
+
+    `text` is that of the last notification, so that the resolution names what was notified.
+    """
 
     text: str
     since: int
@@ -54,14 +57,14 @@ def due_notices(
     over: dict[str, NoticeHistory] = {}
     kept: dict[str, NoticeHistory] = {}
     for key, text in ongoing.items():
-        cause = replace(before.get(key, NoticeHistory(text, now)), text=text, gone=0)
+        cause = replace(before.get(key, NoticeHistory(text, now)), gone=0)
         if not cause.told and now >= cause.since + timing.first:
-            new[key] = cause = replace(cause, told=now)
+            new[key] = cause = replace(cause, text=text, told=now)
         # If the clock was set back, the last notification may lie in the future.
         elif cause.told and not (
             key.startswith(timing.once) or cause.told <= now < cause.told + timing.again
         ):
-            again[key] = cause = replace(cause, told=now)
+            again[key] = cause = replace(cause, text=text, told=now)
         kept[key] = cause
     for key, cause in before.items():
         gone = cause.gone or now

@@ -85,7 +85,7 @@ def test_failure_notifies_once_daily_and_when_resolved(world: World, webhook: We
     run_notify(world, MINUTE)
     assert webhook.texts() == [], "it may come back at once"
     run_notify(world, NOTICE_TIMING.over)
-    assert webhook.texts() == ["hellas:\nresolved: postgres@sparta has failed: disk full"]
+    assert webhook.texts() == ["hellas:\nresolved: postgres@sparta has failed"]
 
 
 @pytest.mark.rule("G10")
@@ -234,10 +234,8 @@ def test_root_expiry_notification_schedule(world: World, webhook: Webhook) -> No
     run_notify(world, NOTICE_TIMING.over)
     (text,) = webhook.texts()
     assert text.splitlines()[1:] == [
-        "resolved: root 1 has expired, so nodes keep running their last accepted deploy: "
-        "gitmesh trust renew --key FILE",
-        f"resolved: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}: "
-        "gitmesh trust renew --key FILE",
+        "resolved: root 1 has expired",
+        f"resolved: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}",
     ]
 
 

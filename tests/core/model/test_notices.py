@@ -54,9 +54,10 @@ def test_flapping_failure_counts_once() -> None:
 
 
 def test_changed_message_waits_for_next_reminder() -> None:
-    found = walk({100: FAILED, 200: FAILED, 300: {"failed gitea@athens": "still none"}, 3900: FAILED})
-    assert not found[300]
-    assert found[300].kept["failed gitea@athens"] == NoticeHistory("still none", since=100, told=200)
+    changed = {"failed gitea@athens": "still none"}
+    found = walk({100: FAILED, 200: FAILED, 300: changed, 3900: changed})
+    assert not found[300] and found[3900].again["failed gitea@athens"].text == "still none"
+    assert found[300].kept["failed gitea@athens"] == NoticeHistory("no space", since=100, told=200)
 
 
 def test_causes_are_tracked_separately() -> None:
