@@ -31,9 +31,9 @@ _SILENCE = (
 )
 _UPDATE_FAILED = (
     *(Reason.ROLLED_BACK, Reason.RELEASE_FAILED, Reason.IMAGE_UNAVAILABLE, Reason.APPLY_FAILED),
-    *(Reason.VALUE_WITHHELD, Reason.PROVIDER_REFUSED),
+    Reason.VALUE_WITHHELD,
 )
-"""Failures during which the previous version may serve for days, so they explain no later outage."""
+"""Failures during which the previous version normally serves, so an outage needs its own alert."""
 _HARMLESS_TO_SITES = (*BACKUP_REASONS, Reason.JOB_FAILED, Reason.AWAITS_ROLLOUT, Reason.AWAITS_CERTIFICATE)
 _SEEN_FROM_OUTSIDE = (Reason.BACKEND_DOWN, Reason.PORT_UNREACHABLE, Reason.AWAITS_CERTIFICATE)
 _JOB_PATIENCE_SECONDS = 400
@@ -42,7 +42,7 @@ _RESUME_SECONDS = 30
 """How long after a backup's pause a site may take to respond again."""
 _FIRST_RESPONSE_SECONDS = 600
 """A new node or site takes several pulls to respond. Meanwhile, the reports may tell why it does not."""
-_SILENT, _OUTAGE, _UPDATE = "silent", "outage", "update"
+_SILENT, _OUTAGE, _REFUSED = "silent", "outage", "refused"
 
 
 class SiteFailure(Struct, frozen=True):
@@ -176,7 +176,8 @@ def reported_findings(overview: Overview, watched: Watchlist, own_node: str) -> 
     for cause in overview.causes:
         condition = cause.condition
         is_own = (condition.subject, condition.reason) in own_jobs
-        if not (is_own or is_expected(cause, status) or condition.severity is Severity.PAUSED):
+        is_planned = _is_deploying(condition) or condition.severity is Severity.PAUSED
+        if not (is_own or is_planned or is_expected(cause, status)):
             yield _reported_finding(cause, status, watched)
 
 
@@ -196,15 +197,12 @@ def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> A
     explains = {*observed, *map(sites_of, observed)}
     if kind == _SILENT:
         explains.add(subject)
-    elif kind == _OUTAGE:
-        explains.add(sites_of(subject))
-    may_explain = watched.failing_with([subject])
+    # The status has already grouped a subject's own conditions, so those that remain are separate causes.
+    may_explain = watched.failing_with([subject]) - {subject}
     if condition.reason is Reason.AWAITS_CERTIFICATE:
         may_explain = frozenset(sites_of(e.service) for e in watched.sites if _names(condition, e))
-    elif kind not in (_OUTAGE, _UPDATE, _SILENT):
-        may_explain = may_explain - {subject} if condition.reason is Reason.DISK_FULL else frozenset()
-    if _is_deploying(condition):
-        explains, may_explain = set(), frozenset()
+    elif kind not in (_OUTAGE, _REFUSED, _SILENT) and condition.reason is not Reason.DISK_FULL:
+        may_explain = frozenset()
     # A wait has no commands, but it may lead the alert about a site that fails because of it.
     hints = suggested_commands(replace(condition, severity=Severity.FAILED), status)
     return AlertFinding(
@@ -228,8 +226,12 @@ def _kind_of(condition: Condition) -> str:
     """Return a word that stays the same while one problem passes through several reasons."""
     if condition.reason in _SILENCE:
         return _SILENT
+    if condition.reason is Reason.ROLLED_BACK:  # each rejected release is a problem of its own
+        return f"{condition.reason} at {condition.since}"
     if condition.reason in _UPDATE_FAILED:
-        return _UPDATE
+        return str(condition.reason)
+    if condition.reason is Reason.PROVIDER_REFUSED:
+        return _REFUSED
     if condition.reason in BACKUP_REASONS:
         return "backup"
     is_service = "@" in condition.subject and condition.reason is not Reason.ROTATING

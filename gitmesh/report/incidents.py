@@ -2,6 +2,7 @@
 
 Probes and reports describe one failure under different keys, and minutes apart. A finding therefore joins
 the incident of another finding that explains it. Only a finding that nothing explains opens an incident.
+An incident covers only what its leader explains, and only while the leader lasts.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from gitmesh.report.wording import join_with_and
 THREE_RUNS_SECONDS = 100
 """The time from a run to the next but one, less the timer's jitter."""
 SETTLING_SECONDS = 200
-"""How long after a node returns its services may still be starting."""
+"""How long symptoms may outlast their cause, as when a node is back and its services are starting."""
 _SAME_ONSET_SECONDS = 300
 """The longest time between the symptoms of one failure."""
 DOWN = "down"
@@ -74,14 +75,14 @@ def track(before: Sightings, found: Sequence[AlertFinding], previous_run: int, n
         if 0 < now - old.last <= NOTICE_TIMING.over:
             sightings.setdefault(key, old)
     for key, sighting in sightings.items():
-        if sighting.incident not in sightings:  # a problem that outlasts its cause needs its own alert
+        if sighting.incident != key and not _is_recent(sightings.get(sighting.incident), now):
             sightings[key] = replace(sighting, incident="")
     for key in list(sightings):
         sighting = sightings[key]
         if not sighting.incident and _is_due(sighting, now) and not _may_be_reboot(sighting, sightings, now):
             leader = _find_leader(sighting, sightings, now)
             for member in (leader, key):
-                sightings[member] = replace(sightings[member], incident=sightings[leader].incident or leader)
+                sightings[member] = replace(sightings[member], incident=leader)
     return sightings
 
 
@@ -106,12 +107,16 @@ def _is_due(sighting: Sighting, now: int) -> bool:
     return sighting.last == now and patience is not None and now - sighting.first >= patience
 
 
+def _is_recent(sighting: Sighting | None, now: int) -> bool:
+    return sighting is not None and now - sighting.last <= SETTLING_SECONDS
+
+
 def _may_be_reboot(sighting: Sighting, sightings: Sightings, now: int) -> bool:
     """Return whether the problem depends on a node that has only just stopped responding, or is just back."""
     return sighting.finding.kind != DOWN and any(
         sighting.finding.subject in each.finding.explains
         for each in sightings.values()
-        if each.finding.kind == DOWN and not each.incident and now - each.last <= SETTLING_SECONDS
+        if each.finding.kind == DOWN and not each.incident and _is_recent(each, now)
     )
 
 
@@ -119,27 +124,27 @@ def _find_leader(sighting: Sighting, sightings: Sightings, now: int) -> str:
     """Return the key of the finding whose incident `sighting` belongs to, which may be its own."""
     own = sighting.finding
     for key, other in sightings.items():
-        if key != own.key and other.incident and _is_related(sighting, other):
+        is_open = key != own.key and other.incident == key
+        if is_open and (_is_explained(sighting, other, now) or _is_late_cause(sighting, other, now)):
             return key
     for key, other in sightings.items():
-        if key == own.key or (other.last == now and _is_explained(sighting, other)):
+        if key == own.key or (other.last == now and _is_explained(sighting, other, now)):
             return key
     return own.key
 
 
-def _is_related(sighting: Sighting, alerted: Sighting) -> bool:
-    """Return whether an earlier alert covers `sighting`. A dead node is news after any other alert."""
-    if alerted.finding.kind == UNWATCHED:
-        return False
-    is_cause = _began_together(sighting, alerted) and alerted.finding.subject in sighting.finding.may_explain
-    return _is_explained(sighting, alerted) or (is_cause and sighting.finding.kind != DOWN)
+def _is_late_cause(cause: Sighting, alerted: Sighting, now: int) -> bool:
+    """Return whether `cause` only gives the reason for a failed probe. A dead node is always news."""
+    is_unexplained = not alerted.finding.is_reported and alerted.finding.kind != UNWATCHED
+    is_symptom = alerted.finding.subject in cause.finding.may_explain and _began_together(cause, alerted)
+    return is_unexplained and is_symptom and alerted.last == now and cause.finding.kind != DOWN
 
 
-def _is_explained(symptom: Sighting, cause: Sighting) -> bool:
+def _is_explained(symptom: Sighting, cause: Sighting, now: int) -> bool:
     subject = symptom.finding.subject
     if subject in cause.finding.explains:
-        return symptom.first <= cause.last + SETTLING_SECONDS
-    return subject in cause.finding.may_explain and _began_together(symptom, cause)
+        return _is_recent(cause, now)
+    return subject in cause.finding.may_explain and cause.last == now and _began_together(symptom, cause)
 
 
 def _began_together(one: Sighting, other: Sighting) -> bool:

@@ -42,6 +42,7 @@ GIT_SECONDS = 35.0
 """How long a run waits for git. The probes run meanwhile, which leaves time to send within the minute."""
 _FIRST_CLONE_SECONDS = 120.0
 """The wait while there is nothing to probe yet. A clone that is cut off starts again from the beginning."""
+_UNDELIVERED_KEY = "undelivered: "
 
 
 class _Memory(Struct, frozen=True):
@@ -169,6 +170,9 @@ def _send(settings: JobSettings, problems: OpenProblems, history: Path, now: int
     """Deliver the notices and return the errors. The heartbeat stops while an alert cannot be delivered."""
     tested = notified_of(TEST_KEY, history)
     errors = list(notify(settings.mesh, settings.destinations, problems, history, now))
+    if 0 < len(errors) < len(settings.destinations):  # tell the destination that still works
+        problems = replace(problems, causes={**problems.causes, _UNDELIVERED_KEY: "\n".join(errors)})
+        errors = list(notify(settings.mesh, settings.destinations, problems, history, now))
     if notified_of(TEST_KEY, history) - tested:
         fsops.write(history.with_name(TESTED), b"", 0o600)
     if settings.heartbeat is None or errors:

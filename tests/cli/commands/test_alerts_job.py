@@ -20,6 +20,7 @@ from gitmesh.report.watchlist import WatchedSite, Watchlist
 from tests.cli.commands.alert_setup import Network, job_environment, simulated_network
 from tests.cli.commands.test_status import ReportMailbox
 from tests.cli.mesh_setup import gitmesh
+from tests.host.servers import free_port
 from tests.host.settled_mesh import origin_offline
 from tests.template import bundled_module
 from tests.webhook import Webhook, serving_webhook
@@ -147,6 +148,62 @@ def test_symptoms_a_minute_apart_join_their_cause(started):
     started.network.other_code = 502
     started.report("sparta", Condition("postgres@sparta", Reason.UNHEALTHY, "is unhealthy"))
     assert started.minutes(3) == [(["incident: postgres@sparta (outage)"], [])]
+
+
+def failure(reason, subject="gitea@athens", since=1):
+    return Condition(subject, reason, "has failed: details; to fix it: a command", Severity.FAILED, since)
+
+
+def test_each_failure_after_a_crash_loop_has_its_own_alert(started):
+    for each in (
+        failure(Reason.CONTAINER_ENDED),
+        failure(Reason.ROLLED_BACK),
+        failure(Reason.RELEASE_FAILED),
+        failure(Reason.ROLLED_BACK, since=2),
+    ):
+        started.report("athens", each)
+        assert [len(new) for new, _ in started.minutes(1)] == [1], each
+    started.network.site_code = 500
+    assert started.minutes(3) == [([SITE_FAILS], [])], "the old version no longer serves"
+
+
+def test_deployments_neither_prolong_an_incident_nor_hide_the_next(started):
+    crash = "incident: gitea@athens (outage)"
+    for expected in ([([crash], [])], []):
+        started.report("athens", failure(Reason.CONTAINER_ENDED))
+        assert started.minutes(1) == expected
+        started.report("athens", Condition("gitea@athens", Reason.UPDATING, "is updating"))
+        assert started.minutes(1) == []
+    started.run(NOTICE_TIMING.over - 120)
+    started.report("athens")
+    started.report("sparta", failure(Reason.PROVIDER_REFUSED, "postgres@sparta"))
+    started.network.site_code = 500
+    assert started.minutes(3) == [(["incident: postgres@sparta (refused)"], []), ([], [crash])]
+    assert started.texts[1] == "hellas:\nresolved: gitea@athens has failed"
+
+
+def test_site_that_outlasts_its_cause_has_its_own_alert(started):
+    started.network.site_code = 500
+    started.report("sparta", failure(Reason.CONTAINER_ENDED, "postgres@sparta"))
+    assert len(started.minutes(3)) == 1
+    started.report("sparta")
+    assert started.minutes(4) == [([SITE_FAILS], [])]
+
+
+def test_site_that_fails_long_after_a_container_has_its_own_alert(started):
+    started.report("athens", failure(Reason.CONTAINER_ENDED))
+    started.run()
+    started.run(300)
+    assert len(started.messages()) == 1
+    started.network.site_code = 500
+    assert started.minutes(3) == [([SITE_FAILS], [])]
+
+
+def test_failing_destination_is_reported_through_the_other(started):
+    started.environment |= {"ALERTS_EMAIL": "ops@example.org", "ALERTS_PORT": str(free_port())}
+    assert started.minutes(2) == [(["undelivered: "], [])]
+    started.environment["ALERTS_EMAIL"] = ""
+    assert started.resolution() == [([], ["undelivered: "])]
 
 
 def test_dead_git_host_is_one_alert(watch):
