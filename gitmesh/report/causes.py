@@ -25,7 +25,16 @@ from gitmesh.core.model.frozen_text import (
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.rollouts import ROLLOUT_REASONS
-from gitmesh.report.status import APPLIED, FAILED, STARTING, STOPPED, WAITING, MeshStatus, NodeStatus
+from gitmesh.report.status import (
+    APPLIED,
+    FAILED,
+    ROLLED_BACK,
+    STARTING,
+    STOPPED,
+    WAITING,
+    MeshStatus,
+    NodeStatus,
+)
 from gitmesh.report.uses import Use, describe_losses
 from gitmesh.report.wording import join_with_and, short_time
 
@@ -166,7 +175,7 @@ def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
     states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
     reported = [each for node in status.nodes for each in node.conditions]
     # A provider's complaint may be transient if the consumer has not applied this deployment yet.
-    reporting_states = (APPLIED, STARTING, WAITING, FAILED)
+    reporting_states = (APPLIED, STARTING, WAITING, FAILED, ROLLED_BACK)
     reported = [
         e
         for e in reported

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from gitmesh.report.screen import PIPE, Screen
 from gitmesh.report.ssh_commands import Ssh, with_ssh
-from gitmesh.report.status import MeshStatus, NodeStatus, collapse_remarks, format_age
+from gitmesh.report.status import FAILED, ROLLED_BACK, MeshStatus, NodeStatus, collapse_remarks, format_age
 
 _DETAIL_INDENT = 6
 
@@ -21,9 +21,12 @@ def node_lines(
             yield from screen.wrap(node.alarm, "  alarm: ")
         width = max(map(len, node.assignments), default=0)
         for id_ in node.assignments:
-            prefix = f"  {id_:<{width}}  {states[id_]} "
             for why in _collapse_waits(node.why.get(id_, ()), node.waits_on) or [""]:
-                text = with_ssh(why.removeprefix(f"{states[id_]} "), node.node, ssh)
+                rest = why.removeprefix(f"{states[id_]} ")
+                # Other explanations continue their state, as in `waiting on postgres@sparta`.
+                is_own_sentence = why and rest == why and states[id_] in (FAILED, ROLLED_BACK)
+                prefix = f"  {id_:<{width}}  {states[id_]}{':' if is_own_sentence else ''} "
+                text = with_ssh(rest, node.node, ssh)
                 yield from screen.for_message(why).wrap(text, prefix, states[id_], _DETAIL_INDENT)
             for remark in collapse_remarks(node.remarks.get(id_, ())):
                 text = with_ssh(remark, node.node, ssh)

@@ -40,6 +40,7 @@ from gitmesh.report.status import STOPPED, MeshStatus, NodeStatus, collapse_rema
 from gitmesh.report.wording import MANY_NODES, join_with_and, pluralize, short_time
 
 _LOGS = Hint("gitmesh logs {subject}")
+_ROLLBACK = Hint("gitmesh rollback {subject} --sync", remark="to undo the failed change in git")
 _DOCTOR = Hint("gitmesh doctor", "{node}")
 _BACKUP_LOG = Hint("journalctl --unit 'gitmesh-backup*'", "{node}")
 _VAULT = Hint("gitmesh vault status", "{vault}")
@@ -60,12 +61,13 @@ _HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.TUNNEL_SILENT: (Hint("wg show gitmesh", "{node}"),),
     Reason.ADDRESS_MISSING: (Hint("ip -brief address", "{node}", as_root=False),),
     Reason.AWAITS_RELEASE: (_LOGS,),
-    Reason.RELEASE_FAILED: (_LOGS,),
+    Reason.RELEASE_FAILED: (_ROLLBACK, _LOGS),
     Reason.AWAITS_JOB: (_LOGS,),
     Reason.IMAGE_UNAVAILABLE: (Hint("gitmesh image pin {module}", remark="if the digest is wrong"),),
     Reason.PORT_TAKEN: (Hint("ss -tulpn", "{node}"),),
     Reason.VALUE_WITHHELD: (Hint("gitmesh explain {subject}"),),
     Reason.ROLLED_BACK: (
+        _ROLLBACK,
         _LOGS,
         Hint("gitmesh pull --retry", "{node}", remark="if the fix does not need a new commit"),
     ),

@@ -13,8 +13,9 @@ from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_co
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.report.causes import Cause, fold_causes, subject_node
+from gitmesh.report.node_details import node_lines
 from gitmesh.report.notices import problems_in
-from gitmesh.report.overview import Overview, describe_cause, render
+from gitmesh.report.overview import Overview, describe_cause, render, suggested_commands
 from gitmesh.report.report_summary import read_report, with_neighbour_reports
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.uses import Use
@@ -68,6 +69,23 @@ def build_overview(nodes=NODES, ages=None, paused=(), uses=USES, **conditions) -
 
 def sentences(overview: Overview) -> list[str]:
     return [f"{each.condition.severity} {describe_cause(each)}" for each in overview.causes]
+
+
+@pytest.mark.parametrize("reason", [Reason.ROLLED_BACK, Reason.RELEASE_FAILED])
+def test_failed_release_leads_with_a_rollback(reason: Reason) -> None:
+    first = suggested_commands(failed(APPS[0], reason), build_overview().status)[0]
+    assert first.command.split()[:3] == ["gitmesh", "rollback", APPS[0]]
+
+
+def test_rejected_release_hides_no_refusal_by_its_database() -> None:
+    back, refused = failed(APPS[0], Reason.ROLLED_BACK), failed(APPS[0], Reason.PROVIDER_REFUSED)
+    status = build_overview(athens=[back], sparta=[refused]).status
+    athens = replace(
+        status.nodes[0], assignments={APPS[0]: "rolled-back"}, why={APPS[0]: ["failed in deploy 2"]}
+    )
+    overview = Overview.of(replace(status, nodes=[athens, *status.nodes[1:]]))
+    assert {back, refused} <= {each.condition for each in overview.causes}
+    assert list(node_lines(overview.status, overview.states))[1].split()[:2] == [APPS[0], "rolled-back:"]
 
 
 def test_full_server_is_the_only_cause_of_its_unhealthy_consumers() -> None:
