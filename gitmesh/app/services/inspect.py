@@ -18,6 +18,7 @@ from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json
+    from gitmesh.host.operate.restart import RestartOutcome
 
 
 def _select_containers(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:
@@ -75,14 +76,14 @@ def read_service_settings(
 
 def restart_service(
     root: Path, name: str, container: str | None, on_start: Callable[[str], None], *, stop_first: bool = False
-) -> tuple[str, list[str]]:
-    """Restart a service, or one `container`, and return the assignment ID and the restarted containers.
+) -> tuple[str, RestartOutcome]:
+    """Restart a service, or one `container`, and return the assignment ID and the outcome.
 
     `on_start` receives the ID before the restart. Raises `CommandError` if a container is unhealthy.
     """
     from gitmesh.app.nodes.this_machine import pull_once
     from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.operate.restart import OldContainerKeptError
+    from gitmesh.host.operate.restart import OldContainerKeptError, UpdateFailedError
     from gitmesh.host.operate.restart import restart as restart_here
 
     with node_errors("restart"):
@@ -91,7 +92,7 @@ def restart_service(
         names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
         on_start(id_)
         try:
-            found = restart_here(
+            outcome = restart_here(
                 read_installation(root),
                 declaration,
                 id_,
@@ -105,12 +106,17 @@ def restart_service(
                 f"{error}\nif the old container holds something that the new one needs, such as connections:",
                 f"gitmesh restart {id_} --stop-first  # interrupts the service",
             ) from None
-    unhealthy = [f"container {each}: {health.why}" for each, health in found.items() if not health.works]
+        except UpdateFailedError as error:
+            state = (
+                "the previous version serves again" if error.serves_again else "the service is not healthy"
+            )
+            raise CommandError(f"{safe(str(error))}\n{state}", f"gitmesh status {id_}") from None
+    unhealthy = [f"container {name}: {each.why}" for name, each in outcome.health.items() if not each.works]
     if unhealthy:
         raise CommandError(
             f"{id_} was restarted but is not healthy: {'; '.join(unhealthy)}", f"gitmesh logs {id_}"
         )
-    return id_, list(found)
+    return id_, outcome
 
 
 def upgrade_service_data(root: Path, name: str, on_step: Callable[[str], None]) -> tuple[str, str]:

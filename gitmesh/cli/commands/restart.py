@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from pathlib import Path
 
 import click
 
 from gitmesh.app.remote.access import HERE, Target
 from gitmesh.app.remote.ssh import require_release
+from gitmesh.app.services.fresh_reports import refresh_reports
 from gitmesh.app.services.inspect import restart_service
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
@@ -43,21 +45,29 @@ def restart(
 
     Use --stop-first if a start-first container's successor cannot start beside it, for example because the
     old one holds all database connections. It also applies an update or rollback that is waiting, or that
-    failed before it received traffic.
+    failed before it received traffic. If that version fails again, the service is down until the node has
+    rolled it back, and the command waits for that.
     """
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
         if stop_first and target.route.host != HERE:
             require_release(target.route, V0_5, "--stop-first")
         options = (container and f"--container={container}", "--stop-first" * stop_first, f"--format={form}")
-        forward_if_remote(target, "restart", *options)
+        refresh = partial(refresh_reports, target.name, repo, credentials)
+        forward_if_remote(target, "restart", *options, on_success=refresh)
         with progress_line() as show_progress:
-            id_, restarted = restart_service(
+            id_, outcome = restart_service(
                 root,
                 target.name,
                 container,
                 lambda id_: show_progress(f"restarting {id_}"),
                 stop_first=stop_first,
             )
-    document = {"v": 1, "assignment": id_, "restarted": restarted}
-    click.echo(json.dumps(document) if form == "json" else f"restarted {id_}: {', '.join(restarted)}")
+    document = {"v": 1, "assignment": id_, "restarted": list(outcome.health)}
+    text = f"restarted {id_}: {', '.join(outcome.health)}"
+    if outcome.updated_to is not None:
+        version = f" (now on version {', '.join(outcome.updated_to)})" if outcome.updated_to else ""
+        text += f"\nthe update is applied and healthy{version}"
+    click.echo(json.dumps(document) if form == "json" else text)
+    if root == Path("/"):
+        refresh()

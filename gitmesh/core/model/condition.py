@@ -7,7 +7,7 @@ and notifications use the same set.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from enum import StrEnum
 
 from msgspec import Struct
@@ -164,6 +164,12 @@ class Condition(Struct, frozen=True):
     def key(self) -> tuple[str, Reason, str]:
         """Return the condition's identity, which is stable even if its message changes."""
         return self.subject, self.reason, self.on
+
+
+def may_end_with_restart(condition: Condition, id_: str, needs: Container[str]) -> bool:
+    """Return whether the condition is about a service, or is a refusal by a provider that it `needs`."""
+    is_refusal = condition.reason is Reason.PROVIDER_REFUSED and condition.subject in needs
+    return is_refusal or condition.subject == id_
 
 
 def escalate_overdue(condition: Condition, now: int) -> Condition:

@@ -18,6 +18,7 @@ from gitmesh.host.apply.assignment import directories_of
 from gitmesh.host.apply.health import sample_health, sample_restarts, with_early_failure
 from gitmesh.host.apply.history import (
     clamp_to_now,
+    forget_superseded_failures,
     forget_versions_before_upgrades,
     has_failed,
     is_start_blocked,
@@ -27,6 +28,7 @@ from gitmesh.host.apply.history import (
     suspend_health_watch,
     update_histories,
 )
+from gitmesh.host.apply.outcome_log import has_worked
 from gitmesh.host.apply.overrides import exclude_paused, manual_overrides, with_due_stops
 from gitmesh.host.apply.release_jobs import ReleaseJobs
 from gitmesh.host.apply.result import ApplyResult
@@ -38,7 +40,13 @@ from gitmesh.host.apply.summary import (
     with_runtime_reports,
 )
 from gitmesh.host.apply.update import apply
-from gitmesh.host.apply.versions import ChosenVersions, EarlierLookup, can_roll_back, choose_versions
+from gitmesh.host.apply.versions import (
+    ChosenVersions,
+    EarlierLookup,
+    can_roll_back,
+    choose_versions,
+    was_rejected,
+)
 from gitmesh.host.data.store import allow_commands, apply_updates
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.programs import ContainerError
@@ -233,6 +241,7 @@ class _Convergence:
         after = update_histories(chosen, checkup.samples, before, checkup.at, self._bundle)
         for id_ in checkup.excused:
             after[id_] = suspend_health_watch(before[id_], checkup.at)
+        after |= forget_superseded_failures(self._newest, after)
         rejected = record_rejections(chosen, results, after, checkup.at, self._bundle)
         self._histories = after | rejected
         self._state.save_run_histories(self._histories)
@@ -281,6 +290,7 @@ class _Convergence:
             unhealthy=unhealthy | self._check_outgoing(chosen),
             paused=self._paused,
             rejected_lines=self._rejected_lines,
+            may_start_alone=frozenset(filter(self._may_start_alone, self._newest.assignments)),
             releases=releases.conditions if releases else {},
             outdated_tags=outdated_tags(self._newest, self._applied(), self._earlier, self._bundle),
             with_old_secrets=frozenset(releases.with_old_secrets if releases else ()),
@@ -290,6 +300,17 @@ class _Convergence:
             remarks=tuple(manual_rollback_remarks(chosen, self._earlier, histories, unhealthy, self._bundle)),
         )
         return with_runtime_reports(summary, self._runtime, checkup.serving, self._paused_versions)
+
+    def _may_start_alone(self, id_: str) -> bool:
+        """Return whether a rejected version has the serving one's images, or has worked here before."""
+        new = self._newest.assignments[id_]
+        if not was_rejected(self._histories.get(id_), new):
+            return False
+        bundle = self._applied()[id_].bundle
+        serving = self._earlier(bundle, id_) if bundle else None
+        images = {each.image for each in serving.spec.containers.values()} if serving else set()
+        has_new_image = any(each.image not in images for each in new.spec.containers.values())
+        return not has_new_image or has_worked(self._root, new)
 
     def _check_outgoing(self, chosen: ChosenVersions) -> dict[str, tuple[HealthSample, ...]]:
         """Return the unhealthy containers that serve in place of a deferred version, without judging it."""

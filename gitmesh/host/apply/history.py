@@ -92,6 +92,21 @@ def forget_versions_before_upgrades(
     return found
 
 
+def forget_superseded_failures(
+    newest: FilledDeclaration, histories: Mapping[str, RunHistory]
+) -> dict[str, RunHistory]:
+    """Return histories without their failures, if the declared version is running and healthy.
+
+    Whoever declares a failed version again after that asks for another attempt.
+    """
+    found = {}
+    for id_ in newest.assignments.keys() & histories.keys():
+        watch = histories[id_].stands
+        if watch.state is AssignmentHealth.WORKS and watch.digest == newest.assignments[id_].digest:
+            found[id_] = replace(histories[id_], bad={})
+    return found
+
+
 def forget_failures(state: StateStore, now: int) -> None:
     """Clear recorded failures, so that failed declarations are tried again."""
     histories = {

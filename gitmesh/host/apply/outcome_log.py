@@ -66,6 +66,12 @@ def logged_outcomes(root: RootDir, node: str) -> dict[str, tuple[ConfigOutcome, 
     return {f"{name}@{node}": tuple(each.outcome for each in log) for name, log in _load(root).items()}
 
 
+def has_worked(root: RootDir, version: FilledAssignment) -> bool:
+    """Return whether the configuration of `version` is logged as healthy, like the target of a rollback."""
+    config, log = _fingerprint(version.spec), _load(root).get(module_of(version.id), ())
+    return any(each.config == config and each.outcome.result is ConfigResult.HEALTHY for each in log)
+
+
 def record_outcomes(
     root: RootDir,
     filled: FilledDeclaration,
@@ -106,12 +112,16 @@ def _departed_logs(
     }
 
 
-def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int, now: int) -> None:
-    """Extend the last entry to `approval`, or add an entry if the configuration has changed."""
+def _fingerprint(spec: AssignmentSpec) -> str:
     containers = {name: _with_own_files(each) for name, each in spec.containers.items()}
     jobs = {name: replace(each, spec=_with_own_files(each.spec)) for name, each in spec.jobs.items()}
     parts = (spec.directories, containers, jobs, spec.connects, spec.outbound)
-    config = hashlib.sha256(json.dumps(codec.encode(parts), sort_keys=True).encode()).hexdigest()
+    return hashlib.sha256(json.dumps(codec.encode(parts), sort_keys=True).encode()).hexdigest()
+
+
+def _add_approval(log: list[_LoggedConfig], spec: AssignmentSpec, approval: int, now: int) -> None:
+    """Extend the last entry to `approval`, or add an entry if the configuration has changed."""
+    config = _fingerprint(spec)
     if log and log[-1].config == config:
         log[-1] = replace(log[-1], outcome=replace(log[-1].outcome, last=approval))
     else:

@@ -36,6 +36,8 @@ class FailingAssignment(Struct, frozen=True):
     """The image tags of the version that runs now."""
     rejected: bool = False
     """Whether the failed version never received traffic."""
+    is_outage: bool = False
+    """Whether it failed without a change."""
 
 
 class ApplySummary(PartialStruct, frozen=True):
@@ -59,6 +61,8 @@ class ApplySummary(PartialStruct, frozen=True):
     """The last output lines of each failed job, by (assignment, job)."""
     rejected_lines: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """The last output of each version that this pull rejected or rolled back, by assignment."""
+    may_start_alone: frozenset[str] = frozenset()
+    """Assignments whose rejected version may only have failed because the old container was running."""
     unhealthy: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
     """The containers that were not healthy during this pull, by assignment."""
     paused: Mapping[str, str] = field(default_factory=dict)
@@ -110,6 +114,7 @@ def build_summary(
                     since=bad.since,
                     rolled_back=id_ in chosen.bundles or deferred,
                     rejected=bad.rejected,
+                    is_outage=id_ in chosen.outages,
                     no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
                     running_tags=distinct_tags(each.image for each in containers.values()),
                 )

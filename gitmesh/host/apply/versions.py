@@ -35,6 +35,8 @@ class ChosenVersions(Struct):
     no_rollback_reasons: dict[str, str] = field(default_factory=dict)
     postponed: set[str] = field(default_factory=set)
     """The ids whose newest version waits until the serving one has its new secrets."""
+    outages: set[str] = field(default_factory=set)
+    """The ids whose failing version is their last working one, so that there is no change to undo."""
 
 
 def choose_versions(
@@ -65,6 +67,8 @@ def choose_versions(
             continue  # the running containers have older values, and the update leaves them serving
         if new is not None and history is not None and new.digest in history.bad:
             chosen.no_rollback_reasons[id_] = _no_rollback_reason(previous, new, history, bundle)
+            if history.worked == bundle or (previous is not None and previous.digest == new.digest):
+                chosen.outages.add(id_)
         elif new is not None and (previous is None or previous.digest != new.digest):
             if previous is None and _has_rotated_secret(new, was):
                 continue  # only the new version can receive the secret, and a rotation never waits

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection
+from contextlib import ExitStack
 from functools import partial
 
+from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.condition import Condition, Reason, may_end_with_restart
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.health import Health, health_timeout
+from gitmesh.core.model.health import AssignmentHealth, Health, health_timeout
+from gitmesh.core.model.image_versions import distinct_tags
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.apply.due_jobs import due_jobs
+from gitmesh.host.apply.history import restart_health_watch
 from gitmesh.host.apply.order import container_order
 from gitmesh.host.apply.update import apply
-from gitmesh.host.apply.versions import deploy_number
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node.data_lock import is_fenced
@@ -34,9 +37,28 @@ from gitmesh.host.pull.reporting.node_documents import last_reported
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.slots import declared_name, in_slots
 
+_MAX_PULL_INTERVAL = 5
+_PULL_MARGIN_SECONDS = 60
+"""The time for the pulls themselves, in addition to the health timeouts."""
+
 
 class OldContainerKeptError(ContainerError):
     """A replacement did not become healthy beside the container that it was to replace."""
+
+
+class UpdateFailedError(ContainerError):
+    """A stop-first update failed. `serves_again` is whether the previous version is back and healthy."""
+
+    def __init__(self, message: str, *, serves_again: bool = False) -> None:
+        super().__init__(message)
+        self.serves_again = serves_again
+
+
+class RestartOutcome(Struct, frozen=True):
+    """The `health` of the restarted containers, and the image tags of any update that was applied."""
+
+    health: dict[str, Health]
+    updated_to: tuple[str, ...] | None = None
 
 
 def resume(installation: Installation, declaration: Declaration, id_: str, now: int) -> str:
@@ -61,16 +83,18 @@ def restart(
     now: int,
     on_wait: Callable[[str], None],
     stop_first: Callable[[], PullResult] | None = None,
-) -> dict[str, Health]:
+) -> RestartOutcome:
     """Restart `containers`, and return their health once each is healthy, has failed or timed out.
 
     With `stop_first`, which runs a pull, no container starts beside its predecessor, and an unfinished update
-    is applied.
+    is applied or, with `UpdateFailedError`, rolled back.
     A running pull would treat the restart as drift, so this calls `on_wait` and waits for it. Raises
     `ContainerError` and the errors of `pull`.
     """
-    with RootDir(installation.root) as root:
+    with RootDir(installation.root) as root, ExitStack() as afterwards:
         node = LocalNode.read(installation, root, now)
+        afterwards.callback(_report_soon, node, declaration, id_)
+        before = _applied_digest(node, id_)
         if stop_first:
             replaced = _update_stop_first(node, declaration, id_, containers, on_wait, pull=stop_first)
         else:
@@ -100,8 +124,9 @@ def restart(
             found = {declared_name(name): runtime.health(filled, name) for name in order}
             starting = any(not each.works and each.reason is Reason.STARTING for each in found.values())
             if not starting or time.monotonic() > end:
-                _report_soon(node, id_)
-                return found
+                tags = distinct_tags(each.image for each in filled.spec.containers.values())
+                is_updated = stop_first and replaced and _applied_digest(node, id_) != before
+                return RestartOutcome(found, tags if is_updated else None)
             time.sleep(1)
 
 
@@ -116,8 +141,8 @@ def _update_stop_first(
 ) -> Collection[str]:
     """Apply a rejected or pending start-first update in place, and return the recreated `containers`.
 
-    A pull does the work, so the usual checks and the automatic rollback apply, and the next pull finishes it
-    if this command is interrupted.
+    Pulls do the work, so the usual checks and the automatic rollback apply, and the node's own pulls finish
+    it if this command is interrupted.
     """
     lock = partial(exclusive_lock, node.root.path / HOME, on_wait)
     with lock():
@@ -126,6 +151,8 @@ def _update_stop_first(
             return ()
         if not request_stop_first(node.state, id_, containers):
             return ()
+        if id_ in (histories := node.state.run_histories()):  # an earlier failure must not end the wait
+            node.state.save_run_histories({**histories, id_: restart_health_watch(histories[id_], node.now)})
     result = pull()
     with lock():
         record = node.state.applied().assignments.get(id_)
@@ -133,18 +160,53 @@ def _update_stop_first(
             node.state.save_assignment(id_, replace(record, stop_first=False))
     if record is None or record.stopped or record.stop_first:
         raise ContainerError(f"{id_} cannot be updated now; see `gitmesh status {id_}`")
+    timeout = max(map(health_timeout, declaration.assignments[id_].containers.values()))
+    result = _pull_until_judged(node, id_, pull, 2 * timeout + _PULL_MARGIN_SECONDS) or result
+    works = _judged_health(node, id_) is AssignmentHealth.WORKS
     for each in result.conditions:
         if (each.subject, each.reason) == (id_, Reason.ROLLED_BACK):
-            raise ContainerError(f"{id_} {each.message}")
+            raise UpdateFailedError(
+                ": ".join((f"{id_} {each.message}", *each.lines[-1:])), serves_again=works
+            )
+    if not works:
+        errors = "; ".join(each.message for each in result.failed if each.subject == id_)
+        raise UpdateFailedError(
+            f"{id_} failed after its restart: {errors or 'its health check has not passed'}"
+        )
     return containers
+
+
+def _pull_until_judged(
+    node: LocalNode, id_: str, pull: Callable[[], PullResult], within: int
+) -> PullResult | None:
+    """Pull until the new or the restored version works or has failed, and return the last pull's result."""
+    start, result = time.monotonic(), None
+    while _judged_health(node, id_) is AssignmentHealth.STARTING and time.monotonic() - start < within:
+        time.sleep(min(1 + (time.monotonic() - start) // 30, _MAX_PULL_INTERVAL))
+        result = pull()
+    return result
+
+
+def _judged_health(node: LocalNode, id_: str) -> AssignmentHealth:
+    """Return the health that pulls have recorded for the applied version."""
+    record, history = node.state.applied().assignments.get(id_), node.state.run_histories().get(id_)
+    if record is None or record.stopped:  # a new deployment has taken the service down
+        return AssignmentHealth.FAILED
+    if history is None or history.stands.digest != record.digest or record.candidates:
+        return AssignmentHealth.STARTING
+    return history.stands.state
+
+
+def _applied_digest(node: LocalNode, id_: str) -> str:
+    record = node.state.applied().assignments.get(id_)
+    return record.digest if record else ""
 
 
 def request_stop_first(state: StateStore, id_: str, containers: Collection[str]) -> bool:
     """Make the next pull retry an unfinished update stop-first, and return whether there is one."""
     record, histories = state.applied().assignments[id_], state.run_histories()
     failures = histories[id_].bad if id_ in histories else {}
-    serving = deploy_number(record.bundle)
-    rejected = {digest for digest, each in failures.items() if each.rejected and each.deploy >= serving}
+    rejected = {digest for digest, each in failures.items() if each.rejected}
     if not (rejected or record.candidates or record.stop_first):
         return False
     selected = (name for name in record.containers if declared_name(name) in containers)
@@ -160,10 +222,11 @@ def _is_paused(node: LocalNode, id_: str) -> bool:
     return id_ in paused_assignments(node.root, node.now) or bool(active_pause(node.root, None, node.now))
 
 
-def _report_soon(node: LocalNode, id_: str) -> None:
+def _report_soon(node: LocalNode, declaration: Declaration, id_: str) -> None:
     """Schedule a pull if the last report has a problem that the restart may have ended."""
+    needs = declaration.assignments[id_].needs
     reported = last_reported(load_outbox(node.root), node.name, "conditions", Condition)
-    if has_systemd(node.root.path) and any(each.subject == id_ for each in reported):
+    if has_systemd(node.root.path) and any(may_end_with_restart(e, id_, needs) for e in reported):
         schedule_extra_pulls(1)
 
 

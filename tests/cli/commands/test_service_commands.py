@@ -9,11 +9,15 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.app.backup.restore_dump import locate_database
 from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import HERE, Route
+from gitmesh.app.services import fresh_reports
+from gitmesh.app.status.mesh_status import PublishedMesh
 from gitmesh.core.model import codec
+from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.record import Record
 from gitmesh.report.what_if import loss_of, render
 from tests.cli.mesh_setup import gitmesh
@@ -134,6 +138,31 @@ def test_stop_first_is_forwarded_only_to_a_node_that_knows_it(tmp_path, monkeypa
     monkeypatch.setattr("gitmesh.app.remote.ssh.sharing_options", lambda _: ())
     done = gitmesh("restart", "gitea", "--stop-first", "--on", "athens")
     assert done.exit_code == code and ("gitmesh upgrade" in done.stderr) == (code == 1)
+
+
+@pytest.mark.parametrize(
+    ("subject", "reason", "woken"),
+    [
+        ("gitea@athens", Reason.PROVIDER_REFUSED, ["sparta"]),
+        ("postgres@sparta", Reason.PROVIDER_REFUSED, ["sparta"]),
+        ("postgres@sparta", Reason.JOB_FAILED, []),
+    ],
+)
+def test_restart_refreshes_the_report_of_a_refusing_database(
+    world: World, monkeypatch, subject: str, reason: Reason, woken: list[str]
+) -> None:
+    last_report, pulled = PublishedMesh.last_report, []
+
+    def with_condition(published: PublishedMesh, node: str):
+        conditions = (Condition(subject, reason, "has a problem"),) if node == "sparta" else ()
+        return replace(last_report(published, node), conditions=conditions)
+
+    monkeypatch.setattr(PublishedMesh, "last_report", with_condition)
+    monkeypatch.setattr("gitmesh.cli.forwarding.run_remote", lambda *_: 0)
+    monkeypatch.setattr(fresh_reports, "route_in", lambda _, node: node)
+    monkeypatch.setattr(fresh_reports, "run_as_root", lambda node, *_, **__: pulled.append(node))
+    assert gitmesh("restart", "gitea", "--repo", world.mesh).exit_code == 0
+    assert pulled == woken
 
 
 def test_wrong_node_names_the_assignment(world: World, monkeypatch) -> None:

@@ -16,6 +16,7 @@ from gitmesh import fsops
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declaration
 from gitmesh.core.model.health import Health, HealthState
+from gitmesh.host.apply.outcome_log import record_outcomes
 from gitmesh.host.apply.summary import ApplySummary
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
@@ -24,7 +25,7 @@ from gitmesh.host.node.pause import pause_assignment, pause_here
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.operate import boot, restart
-from gitmesh.host.pull.reporting.conditions import apply_conditions
+from gitmesh.host.pull.reporting.conditions import apply_conditions, container_errors
 from gitmesh.host.runtimes.base import text_file
 from gitmesh.trust.documents import ReportedPause
 from tests.host.apply.test_rollback import HealthRuntime, RollbackNode
@@ -37,6 +38,7 @@ from tests.host.sample_declaration import (
     VALUES,
     rotated,
     with_assignment,
+    with_container,
 )
 
 ID = "app@athens"
@@ -385,12 +387,12 @@ def test_rotation_reaches_the_serving_version_after_a_rejection(node: SwitchingN
         assert (node.path / SECRETS / ID / node.runtime.serving / "password").read_text() == "the next one"
 
 
-def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, stop_first=None) -> None:
+def restart_web(node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, stop_first=None):
     local = Mock(root=node.root, state=StateStore(node.root), now=100, applied_ids=lambda: [ID])
     monkeypatch.setattr(restart, "LocalNode", Mock(read=lambda *_: local))
     monkeypatch.setattr(restart, "create_runtime", lambda *_: node.runtime)
     monkeypatch.setattr(restart, "last_applied", lambda _: fill(version(1), VALUES).assignments)
-    restart.restart(
+    return restart.restart(
         Mock(root=node.path),
         version(1),
         ID,
@@ -416,7 +418,7 @@ def test_stop_first_restart_applies_the_unfinished_update(
         steps.extend(node.pull(2, 170))
         return Mock(conditions=[each.condition for each in apply_conditions(version(2), node.summary)])
 
-    restart_web(node, monkeypatch, stop_first=pull)
+    assert restart_web(node, monkeypatch, stop_first=pull).updated_to is not None
     assert steps == ["stop web_b"] * (not is_rejected) + [
         "stop worker",
         "stop web_a",
@@ -428,15 +430,76 @@ def test_stop_first_restart_applies_the_unfinished_update(
     assert node.pull(3, 200)[0] == "start web_b", "the next release is start-first again"
 
 
-def test_broken_release_is_rolled_back_after_a_stop_first_restart(node: SwitchingNode) -> None:
+@pytest.mark.parametrize("old_version_works", [True, False])
+def test_stop_first_restart_rolls_a_broken_release_back_before_it_ends(
+    node: SwitchingNode, monkeypatch: pytest.MonkeyPatch, old_version_works: bool
+) -> None:
     node.make_unhealthy(2)
     node.pull(2, 100)
     node.pull(2, 160)
-    assert restart.request_stop_first(StateStore(node.root), ID, ["web", "worker"])
-    node.pull(2, 170)
-    node.pull(2, 240)
-    assert reasons(node.summary) == [Reason.ROLLED_BACK]
-    assert StateStore(node.root).applied().assignments[ID].bundle == "1-x"
+    if not old_version_works:
+        node.make_unhealthy(1, 2)
+    clock = count(170, 20)
+
+    def pull() -> Mock:
+        node.pull(2, next(clock))
+        conditions = [each.condition for each in apply_conditions(version(2), node.summary)]
+        return Mock(conditions=conditions, failed=list(container_errors(node.summary)))
+
+    monkeypatch.setattr(restart, "time", Mock(monotonic=count().__next__))
+    with pytest.raises(restart.UpdateFailedError) as failure:
+        restart_web(node, monkeypatch, stop_first=pull)
+    assert (node.bundle(), failure.value.serves_again) == ("1-x", old_version_works)
+
+
+def test_rejected_release_is_tried_again_after_a_healthy_deploy(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    node.pull(2, 160)
+    node.make_unhealthy()
+    assert not node.settle(3, version(2), 170).works, "an unrelated deploy is no retry"
+    node.settle(4, version(1), 180)
+    assert ID in node.settle(5, version(2), 190).works and node.bundle() == "5-x"
+
+
+def test_stop_first_applies_a_release_that_an_older_deploy_rejected(node: SwitchingNode) -> None:
+    node.make_unhealthy(2)
+    node.pull(2, 100)
+    node.pull(2, 160)
+    state = StateStore(node.root)
+    node.declared["3-x"] = version(1)
+    state.save_assignment(ID, replace(state.applied().assignments[ID], bundle="3-x"))
+    node.make_unhealthy()
+    assert restart.request_stop_first(state, ID, ["web"])
+    assert ID in node.settle(4, version(2), 170).works
+
+
+@pytest.mark.parametrize(
+    ("change", "is_suggested"), [("image", False), ("rollback", True), ("command", True)]
+)
+def test_stop_first_is_suggested_only_with_a_reason(
+    node: SwitchingNode, change: str, is_suggested: bool
+) -> None:
+    rejected = version(2)
+    if change != "command":
+        rejected = with_container(rejected, ID, "web", image="docker.io/app:2@sha256:3")
+    if change == "rollback":
+        summary = node.settle(2, rejected, 10)
+        record_outcomes(node.root, fill(rejected, VALUES), summary, (), approval=2, now=10)
+        node.settle(3, version(1), 20)
+    node.make_unhealthy(2)
+    node.settle(4, rejected, 100)
+    (found,) = apply_conditions(rejected, node.settle(4, rejected, 160))
+    assert found.condition.reason is Reason.ROLLED_BACK
+    assert ("--stop-first" in found.condition.message) == is_suggested
+
+
+def test_failure_without_a_change_is_an_outage(node: SwitchingNode) -> None:
+    node.make_unhealthy(1)
+    node.pull(1, 100)
+    node.pull(1, 160)
+    (failing,), (error,) = node.summary.failing, container_errors(node.summary)
+    assert failing.is_outage and error.message == failing.why
 
 
 def test_stop_first_restart_needs_no_pull_without_an_update(

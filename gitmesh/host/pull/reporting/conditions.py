@@ -88,7 +88,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             yield PullFinding(Condition(outcome.assignment, Reason.UPDATING, f"is updating: {step}"))
     for each in summary.failing:
         if each.rolled_back and each.rejected:
-            yield _rejection_finding(each, summary.rejected_lines.get(each.assignment, ()))
+            yield _rejection_finding(each, summary)
         elif each.rolled_back:
             version = f" (now on version {', '.join(each.running_tags)})" if each.running_tags else ""
             message = f"failed in deploy {each.deploy} and was rolled back{version}: {each.why}"
@@ -130,14 +130,19 @@ def _is_phase_of_loop(id_: str, sample: HealthSample, summary: ApplySummary) -> 
     return is_passing and (id_, declared_name(sample.container)) in loops
 
 
-def _rejection_finding(failed: FailingAssignment, lines: tuple[str, ...]) -> PullFinding:
+def _rejection_finding(failed: FailingAssignment, summary: ApplySummary) -> PullFinding:
+    id_, lines = failed.assignment, summary.rejected_lines.get(failed.assignment, ())
     version = still_on_version(failed.running_tags)
     message = f"failed in deploy {failed.deploy} before it received traffic{version}: {failed.why}"
-    stop_first = f"gitmesh restart {module_of(failed.assignment)} --stop-first"
-    advised = f"{message}; if it only fails beside the old container: {stop_first}"
+    advised = message
+    if id_ in summary.may_start_alone:
+        advised += (
+            "; if it only fails beside the old container, interrupt the service to apply it: "
+            f"gitmesh restart {id_} --stop-first"
+        )
     return PullFinding(
-        Condition(failed.assignment, Reason.ROLLED_BACK, advised, since=failed.since, lines=lines),
-        ApplyFailure(failed.assignment, f"{message}; to retry: gitmesh pull --retry"),
+        Condition(id_, Reason.ROLLED_BACK, advised, since=failed.since, lines=lines),
+        ApplyFailure(id_, f"{message}; to retry: gitmesh pull --retry"),
     )
 
 
@@ -150,11 +155,10 @@ def container_errors(summary: ApplySummary) -> Iterator[ApplyFailure]:
                 for what, why in outcome.failed.items()
                 if outcome.reasons.get(what) not in IN_PROGRESS_REASONS
             )
-    yield from (
-        ApplyFailure(each.assignment, f"is failing: {each.why}; not rolled back: {each.no_rollback_reason}")
-        for each in summary.failing
-        if not each.rolled_back
-    )
+    for each in summary.failing:
+        if not each.rolled_back:
+            obstacle = "" if each.is_outage else f"; not rolled back: {each.no_rollback_reason}"
+            yield ApplyFailure(each.assignment, each.why + obstacle)
 
 
 def _failed_job_findings(
