@@ -78,7 +78,7 @@ def _certificate_warnings(node: NodeStatus, status: MeshStatus) -> Iterator[Heal
             start = f"the certificate of {each.subject} expires at {in_utc(each.expires or 0)}"
             if each.kind is WarningKind.SUPPLIED_CERTIFICATE:
                 service, _, route = (each.route or "").partition(".")
-                supply = Hint(f"gitmesh set {service} {route}.certificate --secret --sync < FILE")
+                supply = Hint(f"cat FILE | gitmesh set {service} {route}.certificate --secret --sync")
                 yield HealthWarning(node.node, f"{key} {each.subject}", start, supply)
             elif each.kind is WarningKind.PROVIDED_CERTIFICATE:
                 text, logs = f"{start}, and its renewal is overdue", Hint(f"gitmesh logs {each.subject}")

@@ -9,8 +9,9 @@ from gitmesh.core.model.backup import BackupReport, BackupStatus
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.node_warning import BACKUP_LATE_SECONDS, NodeWarning, WarningKind
+from gitmesh.core.model.notices import due_notices
 from gitmesh.report.health_warnings import warnings_in
-from gitmesh.report.notices import problems_in
+from gitmesh.report.notices import NOTICE_TIMING, chat_payload, problems_in
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import APPLIED, STOPPED, MeshStatus, NodeStatus
 from gitmesh.trust.documents import Capacity, SpaceUsage
@@ -43,6 +44,13 @@ def test_automatic_certificates_share_a_warning_and_supplied_ones_name_their_rou
     own, automatic = warnings_in(status_with(certificate("a"), certificate("b"), supplied)).values()
     assert "gitmesh set shop@delphi web.certificate --secret" in own
     assert all(each in automatic for each in ("a.example.org", "b.example.org", f"gitmesh logs {EDGE}"))
+
+
+def test_commands_survive_the_escaping_for_chat() -> None:
+    warnings = (DISK, MEMORY, certificate("a"), certificate("shop", WarningKind.SUPPLIED_CERTIFICATE))
+    texts = warnings_in(status_with(*warnings))
+    message = chat_payload("hellas", due_notices(texts, {}, NOW, NOTICE_TIMING))["message"]
+    assert message.splitlines()[1:] == list(texts.values())
 
 
 def test_previews_stopped_services_and_silent_nodes_cause_no_warning() -> None:
