@@ -17,6 +17,8 @@ from typing import Any
 
 import pytest
 
+from gitmesh.report.notices import TEST_KEY
+from tests.lab.alert_receivers import AlertReceivers
 from tests.lab.lab import Lab
 from tests.lab.notes_project import COMMANDS, build, create_project, module
 from tests.lab.notes_visitors import assert_served, start_visitors, summary, visits
@@ -135,7 +137,20 @@ def test_bad_release_leaves_the_old_containers_running(booted: Lab, version: int
         assert not [each for each in events(booted, node, "worker-stop") if each["at"] >= began]
 
 
-@pytest.mark.parametrize("version", GOOD)
+def test_good_release_replaces_a_bad_one(booted: Lab) -> None:
+    release(booted, GOOD[0])
+
+
+@pytest.fixture(scope="module")
+def alerts(booted: Lab) -> AlertReceivers:
+    """Turn alerts on after the bad releases, which would cause some."""
+    receivers = AlertReceivers(booted)
+    receivers.start()
+    return receivers
+
+
+@pytest.mark.usefixtures("alerts")
+@pytest.mark.parametrize("version", GOOD[1:])
 def test_good_release(booted: Lab, version: int) -> None:
     release(booted, version)
 
@@ -172,6 +187,12 @@ def test_management_command(booted: Lab) -> None:
     (command,) = COMMANDS["Run a management command"]
     for node in SITES:
         assert f"[X] v{GOOD[-2]}" in run(booted, command.replace("notes", f"notes@{node}"))
+
+
+def test_good_changes_caused_no_alert(alerts: AlertReceivers) -> None:
+    alerts.run_job()
+    assert alerts.watched_sites() == {f"https://{each}" for each in SITES.values()}
+    assert alerts.keys() == [TEST_KEY]
 
 
 def test_each_migration_ran_once_and_no_task_was_lost(
