@@ -1,8 +1,8 @@
 """Each failure causes one alert and one resolution at ntfy and Mailpit, and everyday events cause none.
 
-The first node has git and Caddy, and the second the alerts and four small services. The tests share state and run in
-order. The timers are real, but the delays of resolutions and of the memory warning are skipped. The printed
-times to an alert mean something only on an idle host.
+The first node has git and Caddy, and the second the alerts and four small services. The tests share state and
+run in order. The timers are real, but the delays of resolutions and of the memory warning are skipped. The
+printed times to an alert mean something only on an idle host.
 """
 
 from __future__ import annotations
@@ -55,10 +55,12 @@ _SERVE = """\
 #!/bin/sh
 trap exit TERM
 busybox httpd -p 8080 -h /www
+test -e /data/crash && sleep 15
 while ! test -e /data/crash; do sleep 1; done
 echo "fatal: the queue is corrupt" >&2
 exit 1
 """
+"""A program that can be made to crash. It then still runs most of the time, so most pulls find it healthy."""
 _IMAGE = Image(
     files={"www/cgi-bin/index.cgi": _FRONT_PAGE, "serve": _SERVE},
     changes=("ENV PATH=/usr/bin", 'CMD ["/serve"]'),
