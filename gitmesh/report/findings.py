@@ -214,6 +214,7 @@ def _reported_finding(cause: Cause, status: MeshStatus, watched: Watchlist) -> A
         explains=frozenset(explains),
         may_explain=may_explain,
         is_reported=True,
+        needs_git=kind == _SILENT or condition.severity is Severity.OVERDUE,
     )
 
 

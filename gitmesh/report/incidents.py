@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.report.notices import NOTICE_TIMING, UNWATCHED_KEY, OpenProblems
+from gitmesh.report.watchlist import GIT
 from gitmesh.report.wording import join_with_and
 
 THREE_RUNS_SECONDS = 100
@@ -46,6 +47,8 @@ class AlertFinding(Struct, frozen=True, kw_only=True):
     """The URLs that failed their probe."""
     is_reported: bool = False
     """Whether the finding comes from git instead of a probe."""
+    needs_git: bool = False
+    """Whether it is a wait or a silence, which cannot end while git is unreachable."""
 
     @property
     def key(self) -> str:
@@ -79,7 +82,9 @@ def track(before: Sightings, found: Sequence[AlertFinding], previous_run: int, n
             sightings[key] = replace(sighting, incident="")
     for key in list(sightings):
         sighting = sightings[key]
-        if not sighting.incident and _is_due(sighting, now) and not _may_be_reboot(sighting, sightings, now):
+        if sighting.incident or not _is_due(sighting, now):
+            continue
+        if not (_may_be_reboot(sighting, sightings, now) or _may_be_catching_up(sighting, sightings, now)):
             leader = _find_leader(sighting, sightings, now)
             for member in (leader, key):
                 sightings[member] = replace(sightings[member], incident=leader)
@@ -117,6 +122,13 @@ def _may_be_reboot(sighting: Sighting, sightings: Sightings, now: int) -> bool:
         sighting.finding.subject in each.finding.explains
         for each in sightings.values()
         if each.finding.kind == DOWN and not each.incident and _is_recent(each, now)
+    )
+
+
+def _may_be_catching_up(sighting: Sighting, sightings: Sightings, now: int) -> bool:
+    """Return whether the problem needs git, which has only just become reachable again."""
+    return sighting.finding.needs_git and any(
+        each.finding.subject == GIT and now - each.last <= SETTLING_SECONDS for each in sightings.values()
     )
 
 

@@ -270,7 +270,8 @@ def test_failing_site_and_unreachable_git_host(
         print_delay(alerts, key, began, capsys)
 
     booted[SERVER].shell("nft delete table inet outage")
-    in_clone(booted, "gitmesh exec shop -- rm /tmp/broken")
+    alerts.run_job()  # a deployment that the outage has delayed may now be overdue
+    in_clone(booted, "gitmesh exec shop -- rm /tmp/broken && gitmesh sync")
     assert_resolved(alerts, CRASH_LOOP, *WARNINGS, SITE_FAILS, GIT_FAILS)
 
 

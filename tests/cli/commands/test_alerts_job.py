@@ -125,6 +125,21 @@ def test_failing_site_is_one_alert_at_the_third_run(started):
     assert started.resolution() == [([], [SITE_FAILS])]
 
 
+@pytest.mark.parametrize(
+    ("subject", "reason"), [("sparta", Reason.AWAITS_PULL), ("gitea@athens", Reason.AWAITS_VAULT)]
+)
+def test_wait_that_a_git_outage_prolongs_gets_time_to_end(started, subject, reason):
+    node, waiting = subject.rpartition("@")[2], Condition(subject, reason, "waits", since=started.world.now)
+    started.report(node, waiting)
+    assert started.minutes(1) == []
+    started.report(node, replace(waiting, severity=Severity.OVERDUE))
+    with origin_offline(started.world):
+        assert started.minutes(3) == [(["incident: git: (outage)"], [])]
+    assert started.minutes(3) == []
+    (((key,), _),) = started.minutes(1)
+    assert subject in key
+
+
 def test_dead_node_is_one_alert_with_its_sites(started):
     started.network.site_code = 500
     started.minutes(1)
