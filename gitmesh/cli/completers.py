@@ -15,6 +15,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.model.schedule import EVENTS
 from gitmesh.repo.load.assignments import PLACED
 
 Names = Callable[[Mesh, click.Context], Iterable[str]]
@@ -99,7 +100,33 @@ def assignments_and_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completer
 def nodes_and_services(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    return (*mesh.nodes, *mesh.assignments, *mesh.modules)
+    return (*mesh.nodes, *_service_names(mesh))
+
+
+@_completer
+def service_names(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    """Complete NAME and NAME@NODE, without the modules that run nowhere."""
+    return _service_names(mesh)
+
+
+def _service_names(mesh: Mesh) -> Iterable[str]:
+    return (*mesh.assignments, *(each.module for each in mesh.assignments.values()))
+
+
+def _named_module(mesh: Mesh, ctx: click.Context) -> Module:
+    # Click leaves the arguments unparsed while an option lacks its value.
+    return mesh.modules[module_of(ctx.params.get("name") or ctx.args[0])]
+
+
+@_completer
+def containers_and_jobs(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    module = _named_module(mesh, ctx)
+    return (*module.containers, *module.jobs)
+
+
+@_completer
+def scheduled_jobs(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    return (name for name, job in _named_module(mesh, ctx).jobs.items() if job.schedule not in EVENTS)
 
 
 @_completer
@@ -116,8 +143,7 @@ def data_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the directories, databases and buckets of the typed NAME."""
     from gitmesh.core.data.requirements import stateful_requirements
 
-    # Click leaves the arguments unparsed while an option lacks its value.
-    module = mesh.modules[module_of(ctx.params.get("name") or ctx.args[0])]
+    module = _named_module(mesh, ctx)
     names = stateful_requirements(module, mesh.contracts)
     return (name for name in names if module.requires[name].contract != "secret")
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 import gc
 import importlib
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, NoReturn
 
 import click
 
 from gitmesh import __version__
-from gitmesh.app.errors import CommandError, ConcurrentEditError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, ConcurrentEditError, UsageError
 from gitmesh.cli.exits import exit_broken_pipe, exit_interrupted
 from gitmesh.cli.output.terminal import CommandFailure, command_errors, print_error, printing_warnings
 
@@ -107,9 +107,12 @@ EVERYDAY = {
     "list": "List services with their state, URL and version.",
     "logs": "Show a service's logs or requests.",
     "exec": "Open a shell or database client, or run a command.",
-    "set": "Set or remove a service's configuration value.",
-    "hand": "Supply a secret, such as a password or API key.",
+    "restart": "Restart a service and wait until it is healthy.",
+    "set": "Set a service's values, variables and secrets.",
+    "hand": "Supply a secret that a module declares.",
     "image": "Pin and update container images.",
+    "check": "Validate the mesh and report every problem.",
+    "plan": "Preview what a change will do on each node.",
     "sync": "Deploy main now and wait until it is healthy.",
     "history": "List deployments with their version and outcome.",
     "rollback": "Return a service to its previous configuration.",
@@ -156,39 +159,129 @@ _IMPORT_PATHS = {name: where for commands in COMMANDS.values() for name, where i
 
 
 _DATABASE = ("to open a service's database", "gitmesh exec NAME --db")
+_DEPLOY = (
+    ("to deploy your edits", "gitmesh sync --commit"),
+    ("to deploy a new service", "gitmesh add NAME"),
+    ("to deploy another version of an image", "gitmesh image set NAME TAG --sync"),
+)
+_FORWARD = (
+    ("to forward a local port to a service", "gitmesh exec NAME --forward PORT"),
+    ("to forward a local port to its database", "gitmesh exec NAME --db --forward PORT"),
+)
+_HISTORY = ("to list deployments", "gitmesh history NAME")
+_JOB = ("to run a scheduled job now", "gitmesh exec NAME --job JOB")
 _LIST = ("to list services", "gitmesh list")
 _REMOVE = ("to remove a service", "gitmesh remove NAME")
 _SECRETS = (
-    ("to supply a secret", "gitmesh hand NAME"),
+    ("to set a password or API key", "gitmesh set NAME env.KEY --secret"),
+    ("to load a .env file", "gitmesh set NAME --from-file .env"),
+    ("to supply a secret that a module declares", "gitmesh hand SECRET"),
+    ("to list a service's secrets", "gitmesh show NAME"),
     ("to read a secret", "gitmesh reveal SECRET --now"),
     ("to replace a generated secret", "gitmesh rotate SECRET"),
 )
+_SHELL = ("to open a shell in a container", "gitmesh exec NAME")
+_SHOW = ("to show the settings that a service runs with", "gitmesh show NAME")
+_VARIABLES = (
+    ("to set an environment variable", "gitmesh set NAME env.KEY VALUE"),
+    *_SECRETS[:2],
+    _SHOW,
+)
 HINTS: dict[str, Sequence[tuple[str, str]]] = {
+    "apply": _DEPLOY,
+    "config": _VARIABLES,
+    "create": [("to deploy a new service", "gitmesh add NAME")],
+    "cron": [_JOB],
+    "dashboard": [("to open the web overview", "gitmesh overview")],
     "delete": [_REMOVE],
-    "env": [("to set an environment variable", "gitmesh set NAME env.KEY VALUE")],
+    "describe": [_SHOW],
+    "diff": [("to show what your edits would change", "gitmesh plan")],
+    "down": [("to stop a service and keep its data", "gitmesh stop NAME")],
+    "env": _VARIABLES,
+    "events": [_HISTORY],
+    "forward": _FORWARD,
+    "inspect": [_SHOW, ("to show where its values come from", "gitmesh explain NAME")],
+    "install": [
+        ("to deploy a new service", "gitmesh add NAME"),
+        ("to set up a server", "gitmesh help start"),
+    ],
+    "job": [_JOB],
+    "jobs": [_JOB, _SHOW],
+    "lint": [("to validate the mesh", "gitmesh check")],
     "ls": [_LIST],
     "mysql": [_DATABASE],
     "pause": [
         ("to stop a service", "gitmesh stop NAME"),
         ("to pause changes to a node or service", "gitmesh node pause NAME --reason TEXT --until DATE"),
     ],
+    "port-forward": _FORWARD,
+    "promote": [("to deploy the image of staging", "gitmesh image set NAME --from NAME-staging --sync")],
+    "proxy": _FORWARD,
     "ps": [_LIST],
     "psql": [_DATABASE],
-    "releases": [("to list deployments", "gitmesh history NAME")],
+    "redeploy": _DEPLOY,
+    "releases": [_HISTORY],
     "rm": [_REMOVE],
+    "run": [
+        ("to deploy a new service", "gitmesh add NAME"),
+        ("to run a command in a disposable container", "gitmesh exec NAME --new -- COMMAND"),
+        _JOB,
+    ],
+    "scale": [
+        ("to change a service's limits", "gitmesh set NAME limits.memory=1g limits.cpus=2"),
+        ("to run it on another node too", "gitmesh assign NAME NODE"),
+    ],
     "secret": _SECRETS,
     "secrets": _SECRETS,
-    "shell": [("to open a shell in a container", "gitmesh exec NAME")],
+    "shell": [_SHELL],
+    "ssh": [_SHELL],
     "stats": [("to show CPU, memory and database connections", "gitmesh top")],
+    "tunnel": _FORWARD,
     "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
     "unpause": [("to end a pause", "gitmesh resume NAME")],
+    "up": _DEPLOY,
     "update": [
         ("to update container images", "gitmesh image update"),
         ("to upgrade gitmesh", "gitmesh upgrade"),
     ],
+    "validate": [("to validate the mesh", "gitmesh check")],
     "version": [("to print the version", "gitmesh --version")],
 }
 """Tasks and how to do them, for command names from other tools. The closest spelling would mislead."""
+
+DESTRUCTIVE = frozenset(
+    {"leave", "purge", "remove", "revoke", "unassign"}
+    | {"move", "recover", "replace", "restart", "restore", "rollback", "rotate", "stop"}
+)
+"""The commands and subcommands that delete, replace or interrupt something, and are never a guess."""
+
+
+def suggest_command(name: str, known: Sequence[str]) -> str:
+    """Return a "did you mean" suffix for a misspelt command, or "" if the closest is destructive or far."""
+    from gitmesh.core.model.wording import closest_match  # imported late to keep startup fast
+
+    near = closest_match(name.lower(), known, cutoff=0.75)
+    return f"; did you mean `{near}`?" if near and near not in DESTRUCTIVE else ""
+
+
+def _format_hints(hints: Sequence[tuple[str, str]]) -> str:
+    return "".join(f"\n{task}: {how}" for task, how in hints)
+
+
+@contextmanager
+def _hinting_at_usage() -> Iterator[None]:
+    """Replace Click's guesses for an unknown subcommand and for `--json`."""
+    try:
+        yield
+    except click.UsageError as error:
+        ctx, unknown = error.ctx, getattr(error, "command_name", None)  # only newer Clicks guess a command
+        if ctx and unknown and isinstance(ctx.command, click.Group):
+            hint = suggest_command(unknown, ctx.command.list_commands(ctx))
+            raise UsageError(f"unknown command `{unknown}`{hint}", f"{ctx.command_path} --help") from None
+        is_json = isinstance(error, click.NoSuchOption) and error.option_name == "--json"
+        if ctx and is_json and any("--format" in each.opts for each in ctx.command.params):
+            raise UsageError("unknown option `--json`", f"{ctx.command_path} --format json") from None
+        raise
 
 
 class Commands(click.Group):
@@ -212,15 +305,20 @@ class Commands(click.Group):
         """Find the command, or raise UsageError with a hint or the closest name."""
         name = args[0]
         if name not in _IMPORT_PATHS and not ctx.resilient_parsing and not name.startswith("-"):
-            hints = "".join(f"\n{task}: {how}" for task, how in HINTS.get(name, ()))
-            hint = hints or did_you_mean(name, list(_IMPORT_PATHS))
+            # Heroku and Dokku write `config:set`.
+            hints = _format_hints(HINTS.get(name.partition(":")[0], ()))
+            hint = hints or suggest_command(name, list(_IMPORT_PATHS))
             raise UsageError(f"unknown command `{name}`{hint}", "gitmesh help --all")
+        if name == "deploy" and args[1:] and not args[1].startswith("-") and not ctx.resilient_parsing:
+            raise UsageError(
+                f"`deploy` is the controller's command, and takes no name{_format_hints(_DEPLOY)}"
+            )
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, and pass its warnings and expected errors to Click for printing."""
         try:
-            with printing_warnings(), command_errors():
+            with printing_warnings(), command_errors(), _hinting_at_usage():
                 return super().invoke(ctx)
         except CommandError as error:
             raise CommandFailure(error) from None

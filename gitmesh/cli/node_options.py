@@ -22,12 +22,17 @@ on_option = click.option(
 hidden_root_option = click.option(
     "--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True
 )
-container_option = click.option("--container", metavar="NAME", help="Select only this container or job.")
+container_option = click.option(
+    "--container",
+    metavar="NAME",
+    shell_complete=completers.containers_and_jobs,
+    help="Select only this container or job.",
+)
 
 
 def assignment_options(command: Command) -> Command:
     """Add the argument and options that select an assignment and its node."""
-    name = click.argument("name", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
+    name = click.argument("name", metavar="NAME[@NODE]", shell_complete=completers.service_names)
     for each in (hidden_root_option, credentials_option, repo_option, on_option, container_option, name):
         command = each(command)
     return command

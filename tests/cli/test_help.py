@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import inspect
+import re
 
 import click
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.main import EVERYDAY, HINTS, cli
+from gitmesh.cli.main import DESTRUCTIVE, EVERYDAY, HINTS, cli
 from tests.cli.test_help_examples import TOP_COMMANDS, command_names, find_command
 from tests.docs.test_mentioned_commands import command_error
 from tests.real import PROJECT
@@ -33,6 +34,7 @@ def test_default_help_fits_one_screen_with_the_prompt() -> None:
     assert len(lines) <= 28 and max(map(len, lines)) <= 80
     assert [line.split()[0] for line in lines if line.startswith("  ")] == list(EVERYDAY)
     assert "gitmesh help --all" in lines[-1]
+    assert {"check", "plan", "history"} <= EVERYDAY.keys()
 
 
 @pytest.mark.parametrize("name", EVERYDAY)
@@ -60,7 +62,12 @@ def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
     ("words", "hint"),
     [
         ("uninstall", "gitmesh leave"),
-        ("secret set", "gitmesh hand"),
+        ("secret set", "env.KEY --secret"),
+        ("config:set A=b", "gitmesh set"),
+        ("validate", "gitmesh check"),
+        ("lsit", "`list`"),
+        ("deploy gitea", "gitmesh sync --commit"),
+        ("list --json", "gitmesh list --format json"),
         ("update", "gitmesh image update"),
         ("rm", "gitmesh remove"),
         ("pause gitea", "gitmesh node pause"),
@@ -75,6 +82,19 @@ def test_unknown_command_is_a_usage_error_with_a_hint(words: str, hint: str) -> 
     done = gitmesh(*words.split())
     assert (done.exit_code, done.stdout) == (2, "")
     assert hint in done.stderr
+
+
+@pytest.mark.parametrize(
+    "words", ["leaves", "remvoe", "stpo", "route", "store", "help purg", "node remote", "node invoke"]
+)
+def test_no_command_is_guessed_if_the_closest_is_destructive(words: str) -> None:
+    done = gitmesh(*words.split())
+    assert done.exit_code == 2 and "?" not in done.stderr
+    assert DESTRUCTIVE.isdisjoint(re.findall(r"\w+", done.stderr))
+
+
+def test_destructive_commands_exist() -> None:
+    assert {name.split()[-1] for name in command_names()} >= DESTRUCTIVE
 
 
 @pytest.mark.parametrize("word", HINTS)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from itertools import count
 
 from msgspec.structs import replace
@@ -41,9 +41,7 @@ def set_secret_variable(
         )
     # Reuse the name of the value that is being replaced, but never one that something else reads.
     taken = checkout.with_files(put(None).changes).mesh.handed
-    stem = re.sub("[^a-z0-9]+", "-", f"{owner}-{parsed.name if parsed else key}".lower())[:58].rstrip("-")
-    names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
-    name = next(each for each in names if each not in taken)
+    name = free_secret_name(owner, parsed.name if parsed else key, taken)
     setting = put({"secret": name})
     try:
         handed = hand_secret(checkout.with_files(setting.changes), name, read_value, new=True)
@@ -55,3 +53,10 @@ def set_secret_variable(
     return replace(
         setting, changes={**setting.changes, **handed.changes}, notes=[*setting.notes, *handed.notes]
     )
+
+
+def free_secret_name(owner: str, variable: str, taken: Container[str]) -> str:
+    """Return a name for the handed secret of `owner`'s variable."""
+    stem = re.sub("[^a-z0-9]+", "-", f"{owner}-{variable}".lower())[:58].rstrip("-")
+    names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
+    return next(each for each in names if each not in taken)

@@ -55,23 +55,27 @@ def service_journal_matches(root: Path, name: str, container: str | None) -> lis
 
 def read_service_settings(
     root: Path, name: str, container: str | None
-) -> tuple[str, dict[str, dict[str, Json]]]:
-    """Return a service's assignment ID and its last applied settings by container, with secrets masked."""
+) -> tuple[str, dict[str, dict[str, Json]], dict[str, list[str]]]:
+    """Return a service's ID, its last applied and masked settings by container, and its secrets' uses."""
     from gitmesh.fsops import RootDir
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.pull.last_applied import last_applied
     from gitmesh.host.pull.local_node import LocalNode
-    from gitmesh.host.runtimes.container_settings import container_settings
+    from gitmesh.host.runtimes.container_settings import container_settings, secret_uses
 
     with node_errors("show"):
-        _, id_ = local_assignment(root, name)
+        declaration, id_ = local_assignment(root, name)
         with RootDir(root) as files:
-            filled = last_applied(LocalNode.read(read_installation(root), files, int(time.time()))).get(id_)
+            node = LocalNode.read(read_installation(root), files, int(time.time()))
+            filled, applied = last_applied(node).get(id_), node.applied_declaration(id_) or declaration
     if filled is None:
         raise CommandError(f"{id_} has not been applied on its node yet", f"gitmesh status {id_}")
-    return id_, container_settings(
-        filled, _select_containers(container, id_, [*filled.containers, *filled.jobs])
-    )
+    names = _select_containers(container, id_, [*filled.containers, *filled.jobs])
+    # No container reads a secret that only a provisioner uses.
+    own = (secret for secret, each in applied.secrets.items() if each.assignment == id_ and not container)
+    secrets: dict[str, list[str]] = {secret: [] for secret in own}
+    secrets |= secret_uses(filled, names)
+    return id_, container_settings(filled, names), dict(sorted(secrets.items()))
 
 
 def restart_service(

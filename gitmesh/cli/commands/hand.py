@@ -52,7 +52,9 @@ def hand(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Supply a secret, such as a password or API key.
+    """Supply a secret that a module declares.
+
+    To put a password or API key in an environment variable, use `gitmesh set NAME env.KEY --secret` instead.
 
     NAME is a secret ID, such as gitea@athens.smtp, or a name shared by several secrets. Type the value twice
     at a hidden prompt, pass --file, or pipe it to standard input. The value is never accepted on the command

@@ -11,7 +11,7 @@ from shutil import get_terminal_size
 import click
 
 from gitmesh.app.errors import UsageError, did_you_mean
-from gitmesh.cli.main import HINTS, Commands
+from gitmesh.cli.main import HINTS, Commands, suggest_command
 from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.explain.manual import GUIDE_SUFFIX, HelpTopic, anchor_of, find_topic, topics
 from gitmesh.report import page
@@ -58,7 +58,7 @@ def _print_command_help(names: Sequence[str], show_all: bool) -> None:
     assert isinstance(ctx.command, Commands)
     commands = ctx.command.list_commands(ctx)
     if names and names[0] not in (*commands, *HINTS):
-        hint = did_you_mean(names[0], [*commands, _LIST, *topics()])
+        hint = suggest_command(names[0], [*commands, _LIST, *topics()])
         message = f"unknown command or topic `{names[0]}`{hint}\nto list the topics: gitmesh help {_LIST}"
         raise UsageError(message, "gitmesh help --all")
     for name in names:

@@ -44,7 +44,7 @@ _PROGRESS_SECONDS = 15
 
 
 @click.command(epilog="Example: gitmesh restore gitea --at 2027-01-31")
-@click.argument("name", shell_complete=completers.assignments_and_modules)
+@click.argument("name", shell_complete=completers.service_names)
 @click.argument("file", type=click.Path(allow_dash=True), required=False)
 @click.option(
     "--at", metavar="TIME", help="Use the last point up to this UTC date or time, or the point with this ID."

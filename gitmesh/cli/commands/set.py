@@ -29,8 +29,12 @@ class _TakesDashedValues(click.Command):
         if "-h" in words:
             return super().parse_args(ctx, ["--help"])
         rest = super().parse_args(ctx, args)
-        if not ctx.resilient_parsing:
-            self._check_dashed_values(ctx, words)
+        if ctx.resilient_parsing or ctx.params["from_file"]:
+            return rest
+        if not ctx.params["words"]:
+            ctx.fail("Missing argument 'KEY=VALUE...', or the option --from-file.")
+        del ctx.params["from_file"]  # the parameters identify an uncommitted edit of an earlier release
+        self._check_dashed_values(ctx, words)
         return rest
 
     def _check_dashed_values(self, ctx: click.Context, unescaped: list[str]) -> None:
@@ -61,9 +65,8 @@ class _TakesDashedValues(click.Command):
 @click.argument("assignment", metavar="NAME[@NODE]", shell_complete=completers.assignments_and_modules)
 @click.argument(
     "words",
-    metavar="KEY=VALUE...",
+    metavar="[KEY=VALUE]...",
     nargs=-1,
-    required=True,
     type=click.UNPROCESSED,
     shell_complete=completers.keys,
 )
@@ -75,6 +78,12 @@ class _TakesDashedValues(click.Command):
     is_flag=True,
     help="Read env.NAME, web.certificate or sso.client-secret from a prompt or standard input, "
     "and encrypt it for the vault.",
+)
+@click.option(
+    "--from-file",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False, allow_dash=True),
+    metavar="FILE",
+    help="Set the environment variables of a .env file, or of standard input for `-`.",
 )
 @click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of NAME.")
 @click.option("--label", metavar="LABEL", help="Set the value for NAME on nodes with this label.")
@@ -97,8 +106,9 @@ def set_value(
     environment: str | None,
     repo: Path | None,
     form: str,
+    from_file: Path | None = None,
 ) -> None:
-    """Set or remove a service's configuration value.
+    """Set a service's values, variables and secrets.
 
     KEY is a requirement, such as `workers`, or one of its parameters, such as `web.name`. Unless KEY expects
     a string, VALUE is parsed as YAML, so 4 is a number and true is a boolean. Separate the items of a list
@@ -112,6 +122,9 @@ def set_value(
     requirement. `limits.memory`, `limits.cpus` and `limits.nofile` set resource limits. These keys apply to
     all containers of the service. For one container, add its name, as in `worker.limits.memory`.
 
+    `gitmesh set notes --from-file .env` sets many variables. It encrypts each value that may be secret, or
+    all of them with --secret, and skips the variables that the module already sets. It prints no value.
+
     `connects` lists what the service may reach besides its providers, such as `gitea`, `postgres:sql` or
     `node:athens:22`. `outbound` limits traffic that leaves the mesh: `none`, `any` or address ranges. To
     add or remove entries, write `+=` or `-=`, as in `connects+=gitea`.
@@ -120,7 +133,12 @@ def set_value(
     its own value, or else its environment's, its label's or the mesh's, in that order.
     """
     with report_errors_as(form):
-        values = _parse_values(words, unset=unset, secret=secret)
+        if from_file and (words or unset):
+            raise UsageError(
+                "--from-file reads NAME=value lines, and takes no KEY and no --unset",
+                "gitmesh set NAME env.KEY --secret < FILE  # if the whole file is one secret",
+            )
+        values = {} if from_file else _parse_values(words, unset=unset, secret=secret)
         if for_mesh and label is not None:
             raise UsageError("--mesh and --label cannot be combined")
         if environment is not None and (for_mesh or label is not None):
@@ -128,6 +146,15 @@ def set_value(
         checkout = open_to_edit(repo)
         shared = for_mesh or label is not None or environment is not None
         owner = whole_module(checkout, assignment) if shared else require_assignment(checkout, assignment).id
+        if from_file:
+            from gitmesh.app.keys.variable_file import VariableScope, load_variable_file
+            from gitmesh.cli.output.loaded_variables import save_loaded_variables
+            from gitmesh.host.node.memory import protect_process_memory
+
+            protect_process_memory()
+            scope = VariableScope(owner, label, environment)
+            save_loaded_variables(load_variable_file(checkout, scope, from_file, encrypt_all=secret), form)
+            return
         if secret:
             from gitmesh.app.keys.secret_variable import set_secret_variable
             from gitmesh.host.node.memory import protect_process_memory

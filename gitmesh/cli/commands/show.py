@@ -30,19 +30,19 @@ def show(
     """Show the settings that a service runs with.
 
     Prints the image, environment variables, files, mounts and ports of NAME, a module or assignment. Secrets
-    are masked.
+    are masked, and listed by the name that `gitmesh reveal` takes.
 
     These are the settings that the node last applied, so after a rollback they differ from the deployment.
     From another machine, connects to the node with your SSH login.
     """
-    from gitmesh.host.runtimes.container_settings import format_settings
+    from gitmesh.host.runtimes.container_settings import format_secrets, format_settings
     from gitmesh.report.safe import safe
 
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
         forward_if_remote(target, "show", container and f"--container={container}", f"--format={form}")
-        id_, found = read_service_settings(root, target.name, container)
+        id_, found, secrets = read_service_settings(root, target.name, container)
     if form == "json":
-        click.echo(json.dumps({"v": 1, "assignment": id_, "containers": found}))
+        click.echo(json.dumps({"v": 1, "assignment": id_, "containers": found, "secrets": secrets}))
     else:
-        click.echo("\n".join(map(safe, format_settings(id_, found))))
+        click.echo("\n".join(map(safe, (*format_settings(id_, found), *format_secrets(id_, secrets)))))

@@ -19,16 +19,25 @@ from gitmesh.composefile.read.yaml import CONFLICT, OPEN_MERGE
 
 _LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
 _NAME = re.compile(r"[\w.\-\[\]]+")
+KEEP_LITERAL = "put the value in single quotes to keep it literal"
+_QUOTED = re.compile(r"""\s*(["'])((?:\\.|(?!\1)[^\\])*)\1[ \t;]*(?:#[^\n]*)?\s*""", re.DOTALL)
 _ESCAPE = re.compile(r'\\(?:([abcfnrtv$"\\])|0([0-7]{0,3}))')
 _ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "$": "$$"}
 
 
 def read_variables(
-    text: str, file: str, known: Variables, problems: list[ComposeProblem], *, raw: bool = False
+    text: str,
+    file: str,
+    known: Variables,
+    problems: list[ComposeProblem],
+    *,
+    raw: bool = False,
+    portable: bool = False,
 ) -> dict[str, ComposeValue]:
     """Parse a file's variables. During interpolation, `known` variables take precedence over the file's.
 
     `raw` disables quoting and interpolation. Invalid lines are added to `problems` without their text.
+    `portable` is for a file that may not be written for Compose, and rejects ambiguous values.
     """
     text = text.removeprefix("\ufeff")
     if raw:
@@ -61,6 +70,8 @@ def read_variables(
             bad.append(ComposeProblem(at, "a quote is never closed"))
             continue
         try:
+            if portable:
+                value = _portable_value(text[head.end(2) : position], value, at)
             if not text.startswith("'", head.end()):
                 value = _interpolate_value(value, at, known, found, problems)
             found[head[1]] = ComposeValue(value, at)
@@ -113,6 +124,21 @@ def _parse_value(text: str, start: int, end: int) -> tuple[str | None, int]:
     return content, _line_end(text, position) + 1
 
 
+def _portable_value(source: str, value: str, at: ComposeLine) -> str:
+    """Return the `value` of `source` without a comment. Raises ComposeSyntaxError if it is ambiguous."""
+    if source.lstrip().startswith(("'", '"')):
+        quoted = _QUOTED.fullmatch(source)
+        if quoted is None:
+            fix = "close the quote, or enclose the value in the other kind of quotes"
+            raise ComposeSyntaxError(at, "text follows the closing quote", fix)
+        written = quoted[2] if quoted[1] == '"' else ""
+    else:
+        written = value = re.split(r"[ \t]#", source)[0].strip()
+    if "$$" in written:
+        raise ComposeSyntaxError(at, "`$$` may mean one dollar sign or two", KEEP_LITERAL)
+    return value
+
+
 def _decode_escape(found: re.Match[str]) -> str:
     if found[1]:
         return _ESCAPED.get(found[1], found[1])
@@ -130,11 +156,10 @@ def _interpolate_value(
     if "$" not in text:
         return text
     variables = {**{name: each.text for name, each in before.items()}, **known}
-    answer = "put the value in single quotes to keep it literal"
     try:
-        return substitute(without_stray_dollars(text, variables, at, answer, problems), variables, [])
+        return substitute(without_stray_dollars(text, variables, at, KEEP_LITERAL, problems), variables, [])
     except InterpolationError:
-        raise ComposeSyntaxError(at, "invalid `${` interpolation", answer) from None
+        raise ComposeSyntaxError(at, "invalid `${` interpolation", KEEP_LITERAL) from None
 
 
 def _parse_raw(text: str, file: str) -> dict[str, ComposeValue]:

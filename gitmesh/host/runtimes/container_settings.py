@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from gitmesh.core.model import file_formats
+from gitmesh.core.model.declaration import ContainerSpec, Hole, SecretHole, file_holes, holes
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.fill.redact import MASK
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
@@ -41,6 +42,33 @@ def _describe_container(assignment: str, unit: str, container: FilledContainer) 
         "health": spec.health,
         "options": dict(spec.plain),
     }
+
+
+def secret_uses(filled: FilledAssignment, names: Collection[str]) -> dict[str, list[str]]:
+    """Return the secrets that the containers and jobs in `names` read, each with its variables and files."""
+    specs = [*filled.spec.containers.items(), *((name, job.spec) for name, job in filled.spec.jobs.items())]
+    uses: dict[str, set[str]] = {}
+    for place, hole in (found for name, spec in specs if name in names for found in _holes_by_place(spec)):
+        if isinstance(hole, SecretHole):
+            uses.setdefault(hole.secret, set()).add(place)
+    return {secret: sorted(places) for secret, places in uses.items()}
+
+
+def _holes_by_place(spec: ContainerSpec) -> Iterator[tuple[str, Hole]]:
+    """Yield each hole with its variable, or with its file if no variable has that file's path."""
+    for name, text in (*spec.env.items(), *spec.env_file.items()):
+        yield from ((name, hole) for hole in holes(text))
+    for path, file in spec.files.items():
+        place = next((name for name, text in spec.env.items() if text == path), path)
+        yield from ((place, hole) for hole in file_holes(file))
+
+
+def format_secrets(assignment: str, secrets: Mapping[str, Sequence[str]]) -> Iterator[str]:
+    """Yield a section with the names and uses of `secrets`, if there are any."""
+    if secrets:
+        yield f"{assignment}, secrets"
+    width = max(map(len, secrets), default=0)
+    yield from (f"  {name:<{width}}  {', '.join(uses)}".rstrip() for name, uses in secrets.items())
 
 
 def format_settings(assignment: str, containers: Mapping[str, Mapping[str, Json]]) -> Iterator[str]:

@@ -194,6 +194,8 @@ def test_unused_name_requires_new_option(world: World) -> None:
         TOKEN: "gitmesh hand relay",
         "gitea@athens.jwt": "set `source: operator` for `jwt` in modules/gitea/module.yaml",
         "../escape": "nothing requires",
+        "gitea.API_KEY": "gitmesh set gitea env.API_KEY --secret",
+        "env.API_KEY": "gitmesh set NAME env.API_KEY --secret",
     }
     for name, told in asked.items():
         done = hand(world, name, said=VALUE)

@@ -1,0 +1,178 @@
+"""`gitmesh set --from-file`."""
+
+import pytest
+
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.composefile.read.load import read_lone_env_file
+from gitmesh.composefile.secrets.lone_variables import may_be_secret
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
+from tests.cli.mesh_setup import file_contents, gitmesh
+from tests.cli.small_mesh import write_mesh
+from tests.cli.test_json_schemas import validated_json
+
+APP = """\
+module: app
+requires:
+  database: {module: postgres-database}
+containers:
+  web:
+    image: docker.io/example/app:1.0@sha256:…
+    env: {PORT: '8000', DATABASE_HOST: '${database:host}', DB_PASSWORD_FILE: {file: '${database:password}'}}
+"""
+KEY = "-----BEGIN PRIVATE KEY-----\nGMCANARY\n-----END PRIVATE KEY-----"
+UNTIDY = f"""\
+# comment
+export TZ = UTC
+TZ=Europe/Berlin\t# the last one counts
+
+EMPTY= # fill in
+COLOR=#fff
+NAME='a $b' # comment
+TITLE="say \\"${{TZ}}\\""
+KEY="{KEY}"
+"""
+
+
+@pytest.fixture(autouse=True)
+def _unprotected(monkeypatch):
+    monkeypatch.setattr("gitmesh.host.node.memory.protect_process_memory", lambda: None)
+
+
+@pytest.fixture
+def mesh(tmp_path):
+    return write_mesh(tmp_path / "mesh", modules__app__module=APP, assignments__athens__app="")
+
+
+def load(mesh, service, text, *options):
+    file = mesh.parent / ".env"
+    file.write_text(text)
+    done = gitmesh("set", service, "--from-file", file, "--repo", mesh, *options)
+    file.unlink()
+    assert "GMCANARY" not in done.output
+    return done
+
+
+def outcomes(mesh, service, text, *options):
+    result = validated_json("edited", load(mesh, service, text, "--format=json", *options))
+    return {each["name"]: each["outcome"] for each in result["variables"]}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_untidy_file_reads_like_a_clean_one(tmp_path, encoding, newline):
+    (tmp_path / ".env").write_text(UNTIDY, encoding, newline=newline)
+    problems = []
+    found = {name: each.text for name, each in read_lone_env_file(tmp_path / ".env", problems).items()}
+    (tmp_path / ".env").unlink()
+    assert not problems
+    assert found == {
+        "TZ": "Europe/Berlin",
+        "EMPTY": "",
+        "COLOR": "#fff",
+        "NAME": "a $b",
+        "TITLE": 'say "Europe/Berlin"',
+        "KEY": KEY,
+    }
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("DB_PASSWORD=abc", "API_KEY=123456", "SECRET=/tulip", "ADMIN_PIN=1234", "SOMETHING=tulip"),
+        *("HOOK_URL=https://ntfy.example.org/tulip", "SENTRY_DSN=https://abc@example.org/1"),
+        *("CACHE_URL=redis://:tulip@cache", "API_URL=https://example.org?k=tulip"),
+        "CLIENT_ID=9f8e7d6c5b4a39281706f5e4",
+    ],
+)
+def test_doubtful_value_is_encrypted(line):
+    assert may_be_secret(*line.split("=", 1))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("NODE_ENV=production", "WORKERS=4", "TZ=Europe/Berlin", "SMTP_HOST=mail.example.org"),
+        *("REQUIRE_PASSWORD=true", "ORIGINS=https://a.example.org,https://b.example.org", "TOKEN="),
+    ],
+)
+def test_evident_setting_stays_plain(line):
+    assert not may_be_secret(*line.split("=", 1))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("GMCANARY is no assignment", 'A="GMCANARY', 'A="{"GMCANARY":1}"', "A=pa$$GMCANARY"),
+        *("A=pa$GMCANARY", "A=pa$GMCANARY1", "1GMCANARY=x"),
+    ],
+)
+def test_unreadable_line_is_located_but_not_quoted(mesh, line):
+    before = file_contents(mesh)
+    done = load(mesh, "app", f"TZ=UTC\n{line}\n")
+    assert done.exit_code == 2 and ".env:2:" in done.output
+    assert file_contents(mesh) == before
+
+
+def test_variables_of_the_module_are_kept_and_a_second_load_changes_nothing(mesh):
+    text = "TZ=UTC\nPORT=3000\nDATABASE_HOST=localhost\nDB_PASSWORD=GMCANARY\nLOG_FILE=app.log\n"
+    skipped = dict.fromkeys(("PORT", "DATABASE_HOST", "DB_PASSWORD"), "skipped")
+    assert outcomes(mesh, "app", text) == {"TZ": "plain", "LOG_FILE": "plain", **skipped}
+    assert open_mesh(mesh).mesh.assignments["app@athens"].values == {
+        "env.TZ": "UTC",
+        "env.LOG_FILE": "app.log",
+    }
+    before = file_contents(mesh)
+    assert outcomes(mesh, "app", text) == {"TZ": "unchanged", "LOG_FILE": "unchanged", **skipped}
+    assert file_contents(mesh) == before
+
+
+def test_earlier_choices_of_the_operator_hold(mesh):
+    gitmesh("set", "app", "env.PORT=9000", "env.FLOWER=tulip", "--repo", mesh)
+    assert outcomes(mesh, "app", "PORT=3000\nFLOWER=tulip\n") == {"PORT": "plain", "FLOWER": "unchanged"}
+
+
+def test_shared_values(mesh):
+    for outcome in ("plain", "unchanged"):
+        assert outcomes(mesh, "app", "TZ=UTC\n", "--environment=staging") == {"TZ": outcome}
+    assert open_mesh(mesh).mesh.values["app"].environments == {"staging": {"env.TZ": "UTC"}}
+
+
+@pytest.mark.parametrize(
+    ("text", "options"), [("# nothing\n", ()), ("A=1", ("env.B",)), ("A=1", ("--unset",))]
+)
+def test_misuse(mesh, text, options):
+    assert load(mesh, "app", text, *options).exit_code == 2
+
+
+@pytest.mark.integration
+@pytest.mark.in_process_git
+def test_secrets_reach_the_node_and_a_second_load_restarts_nothing(world, monkeypatch):
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    text = f'TZ=UTC\nA_B=GMCANARY-one\na__b=GMCANARY-two\nSITE_NAME=x-${{A_B}}\nKEY="{KEY}"\n'
+
+    def deploy():
+        world.commit_push()
+        world.deploy()
+        world.pull("delphi")
+        world.pull("athens")
+        with RootDir(world.root("athens")) as root:
+            return StateStore(root).applied().assignments["gitea@athens"].digest
+
+    encrypted = dict.fromkeys(("A_B", "a__b", "SITE_NAME", "KEY"), "encrypted")
+    assert outcomes(world.mesh, "gitea", text) == {"TZ": "plain", **encrypted}
+    assert not [path for path, blob in file_contents(world.mesh).items() if b"GMCANARY" in blob]
+    first, names = deploy(), set(open_mesh(world.mesh).mesh.handed)
+    files = (world.root("athens") / "run/gitmesh").rglob("*")
+    delivered = {each.read_text() for each in files if each.is_file()}
+    variables = "A_B=GMCANARY-one\nSITE_NAME=x-GMCANARY-one\na__b=GMCANARY-two\n"
+    assert ({variables, KEY} <= delivered) is True
+    shown = validated_json("shown", gitmesh("show", "gitea", "--root", world.root("athens"), "--format=json"))
+    assert all([name] in shown["secrets"].values() for name in ("A_B", "KEY_FILE"))
+
+    assert outcomes(world.mesh, "gitea", text) == {"TZ": "unchanged", **encrypted}
+    assert (deploy(), set(open_mesh(world.mesh).mesh.handed)) == (first, names)
+
+    later = outcomes(world.mesh, "gitea", "A_B=\nKEY_FILE=./key.pem\nSITE_NAME=notes\n")
+    assert later == {"A_B": "skipped", "KEY_FILE": "skipped", "SITE_NAME": "encrypted"}
+    assert outcomes(world.mesh, "gitea", "TZ=UTC\n", "--secret") == {"TZ": "encrypted"}
