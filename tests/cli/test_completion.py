@@ -96,3 +96,16 @@ def test_completion_is_silent_outside_a_repo(tmp_path: Path) -> None:
         cwd=tmp_path, env={**os.environ, **words}, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert (done.stdout.strip(), done.stderr) == ("", "")
+
+
+def test_commands_for_running_services_complete_services_containers_and_jobs(mesh: Path) -> None:
+    module = (
+        "module: app\ncontainers:\n  web: {image: 'docker.io/example/app:1.0@sha256:…'}\njobs:\n"
+        "  migrate: {at: init, like: web, command: [a]}\n  tidy: {at: daily, like: web, command: [b]}\n"
+    )
+    write_mesh(mesh, {"modules/app/module.yaml": module})
+    assert [completed(f"{command} ap") for command in ("logs", "exec", "restore")] == [[], [], []]
+    write_mesh(mesh, {"assignments/athens/app.yaml": ""})
+    assert completed("exec ap") == ["app", "app@athens"]
+    assert completed("logs app --container ") == ["migrate", "tidy", "web"]
+    assert completed("exec app@athens --job ") == ["tidy"]

@@ -33,6 +33,10 @@ FAULTS = {2: "migration", 3: "crash", 4: "500"}
 GOOD = range(5, 5 + int(os.environ.get("GITMESH_RELEASES", "2")))
 """The good versions that follow the bad ones. The rollback needs at least two."""
 SYNC = "gitmesh sync --wait 5"
+REPORT_JOB = (
+    "  report: {at: yearly, like: web, command: [sh, -c, 'echo begin; sleep 10; echo end; exit 7']}\n"
+)
+"""A job that fails, so the test that runs it comes after every deployment."""
 
 
 def run(booted: Lab, script: str) -> str:
@@ -43,7 +47,7 @@ def deploy_first_version(booted: Lab) -> None:
     laptop = booted[LAPTOP]
     laptop.shell(f"echo {booted.addresses[SERVER]} {' '.join(SITES.values())} >> /etc/hosts")
     laptop.shell("mkdir -p ~/example/modules/notes")
-    (laptop.home / "example/modules/notes/module.yaml").write_text(module())
+    (laptop.home / "example/modules/notes/module.yaml").write_text(module() + REPORT_JOB)
     run(booted, COMMANDS["Deploy the first version"][0])
     if SERVER in SITES:
         run(booted, f"gitmesh assign notes@{SERVER} --set web.name={SITES[SERVER]} --sync")
@@ -193,6 +197,46 @@ def test_good_changes_caused_no_alert(alerts: AlertReceivers) -> None:
     alerts.run_job()
     assert alerts.watched_sites() == {f"https://{each}" for each in SITES.values()}
     assert alerts.keys() == [TEST_KEY]
+
+
+def test_scheduled_job_runs_now_and_never_beside_another_run(booted: Lab) -> None:
+    command = f"gitmesh exec notes@{SECOND} --job report"
+    said = run(booted, f"{command} & sleep 5; {command} || echo code=$?; wait $! || echo code=$?")
+    assert said.split().count("begin") == said.split().count("end") == said.split().count("code=7") == 2
+    logged = run(booted, f"gitmesh logs notes@{SECOND} --container report").split()
+    assert [each for each in logged if each in ("begin", "end")] == ["begin", "end"] * 2
+    before = len(events(booted, SECOND, "clearsessions"))
+    run(booted, f"gitmesh exec notes@{SECOND} --job cleanup")
+    assert len(events(booted, SECOND, "clearsessions")) > before
+
+
+def through_forward(booted: Lab, options: str, client: str) -> str:
+    """Return the output of `gitmesh exec OPTIONS`, which forwards the port 15000, and of `client`."""
+    script = f"""
+        gitmesh exec notes@{SECOND} {options} > ~/forward.log & forward=$!
+        trap 'kill $forward 2> /dev/null || true' EXIT
+        until grep -q 127.0.0.1:15000 ~/forward.log; do kill -0 $forward; sleep 0.5; done
+        {client}
+        kill $forward; wait $forward || test $? = 130
+        if (: < /dev/tcp/127.0.0.1/15000) 2> /dev/null; then exit 1; fi
+        cat ~/forward.log
+    """
+    return run(booted, script)
+
+
+def test_forwarded_ports_pass_isolation_and_reach_the_serving_slot(booted: Lab) -> None:
+    through_forward(
+        booted, "--forward 15000:8000", "curl -fsS http://localhost:15000/static/admin/css/base.css"
+    )
+    talk = "exec 3<> /dev/tcp/127.0.0.1/15000; printf '{}' >&3; timeout 10 head -c {} <&3; echo; exec 3<&-"
+    unpublished = through_forward(
+        booted, "--container redis --forward 15000:6379", talk.format(r"PING\r\n", 7)
+    )
+    assert "-NOAUTH" in unpublished.split()
+    ssl_request = r"\x00\x00\x00\x08\x04\xd2\x16\x2f"
+    words = through_forward(booted, "--db --forward 15000", talk.format(ssl_request, 1)).split()
+    user = run(booted, f"gitmesh exec notes@{SECOND} --db -- -Atc 'select session_user'").strip()
+    assert {"N", "S"} & set(words) and user in words
 
 
 def test_each_migration_ran_once_and_no_task_was_lost(

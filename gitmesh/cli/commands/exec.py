@@ -10,9 +10,11 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.remote.access import HERE, Target
-from gitmesh.app.remote.ssh import run_over_ssh
+from gitmesh.app.remote.ssh import require_release, run_over_ssh
+from gitmesh.cli import completers
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.core.model.format_versions import V0_5
 
 
 class _StopsAtCommand(click.Command):
@@ -41,6 +43,15 @@ class _StopsAtCommand(click.Command):
 @click.argument("command", nargs=-1, metavar="[-- COMMAND]")
 @click.option("--db", is_flag=True, help="Open the service's PostgreSQL, MariaDB or Redis client.")
 @click.option("--new", is_flag=True, help="Use a disposable container, also while the service is down.")
+@click.option(
+    "--job", metavar="JOB", shell_complete=completers.scheduled_jobs, help="Run this scheduled job now."
+)
+@click.option(
+    "--forward",
+    metavar="[LOCAL:]PORT",
+    help="Forward a port of 127.0.0.1 to the container's PORT, or with --db to the database.",
+)
+@click.option("--locate", is_flag=True, hidden=True, help="Print the destination of --forward as JSON.")
 @click.option("--user", "-u", metavar="USER", help="Run as this user or UID. Default: the container's user.")
 @click.option(
     "--interactive", "-i", is_flag=True, expose_value=False, help="Pass on standard input (the default)."
@@ -58,6 +69,9 @@ def exec_(
     root: Path,
     db: bool,
     new: bool,
+    job: str | None,
+    forward: str | None,
+    locate: bool,
     user: str | None,
 ) -> None:
     """Open a shell or database client, or run a command.
@@ -70,13 +84,28 @@ def exec_(
     server. Arguments after `--` go to psql, mariadb or redis-cli. If the service has several databases, add
     the requirement to NAME, as in `nextcloud.cache`.
 
-    Exits with the command's exit code, or 255 if SSH fails.
+    `gitmesh exec notes --job cleanup` runs a scheduled job as its timer would, after any run in progress, and
+    prints its output. Ctrl-C leaves the job running.
+
+    `gitmesh exec notes --forward 8080:80` makes the container's port 80 available at 127.0.0.1:8080 until
+    Ctrl-C. `gitmesh exec notes --db --forward 5433` does so for its database, and prints how to sign in.
+
+    Exits with the exit code of the command or job, or 255 if SSH fails.
     """
     from gitmesh.app.services.exec import exec_in_copy, exec_in_service, locate_database_server, open_database
 
     if db and (container or user or new):
         raise UsageError("--db cannot be combined with --container, --user or --new")
+    if job is not None and (command or container or user or new or db or forward is not None):
+        raise UsageError("--job runs the job as its module defines it; omit COMMAND and the other options")
+    if forward is not None and (command or user or new):
+        raise UsageError("--forward cannot be combined with COMMAND, --user or --new")
     target = (locate_database_server if db else Target.of)(name, on, root, repo, credentials)
+    if job is not None:
+        sys.exit(_run_job(target, root, job))
+    if forward is not None:
+        _forward_port(target, root, forward, container, db=db, locate=locate)
+        return
     if target.route.host != HERE:
         options = (
             "--db" * db,
@@ -89,3 +118,28 @@ def exec_(
         sys.exit(open_database(root, target.name, command, terminal=is_interactive()))
     run = exec_in_copy if new else exec_in_service
     sys.exit(run(root, target.name, command, container=container, user=user, terminal=is_interactive()))
+
+
+def _run_job(target: Target, root: Path, job: str) -> int:
+    from gitmesh.app.services.run_job import run_job
+    from gitmesh.report.safe import safe
+
+    if target.route.host == HERE:
+        return run_job(root, target.name, job, lambda line: click.echo(safe(line.expandtabs())))
+    require_release(target.route, V0_5, "--job")
+    return run_over_ssh(target.route, ["exec", f"--job={job}", "--", target.name])
+
+
+def _forward_port(
+    target: Target, root: Path, ports: str, container: str | None, *, db: bool, locate: bool
+) -> None:
+    from msgspec import json
+
+    from gitmesh.app.services.port_forward import ForwardRequest, forward_port, locate_port
+    from gitmesh.report.safe import safe
+
+    request = ForwardRequest.parse(ports, container, db=db)
+    if locate:
+        click.echo(json.encode(locate_port(root, target.name, request)))
+    else:
+        forward_port(target, root, request, lambda line: click.echo(safe(line)))

@@ -108,6 +108,19 @@ def query_journal(count: int, *matches: str) -> list[JournalEntry]:
     return list(_parse_entries(run("journalctl", *options, *matches).stdout))
 
 
+def entries_after(cursor: str, *matches: str) -> list[JournalEntry]:
+    """Return the matching entries after the one at `cursor`, or else since boot. Raises `ContainerError`."""
+    start = f"--after-cursor={cursor}" if cursor else "--boot"
+    return list(
+        _parse_entries(run("journalctl", "--quiet", start, "--all", "--output=json", *matches).stdout)
+    )
+
+
+def output_lines(entries: Iterable[JournalEntry]) -> list[str]:
+    """Return the lines in `entries` that systemd did not write."""
+    return [line for each in entries if each.get("_PID") != "1" for line in _message_text(each).split("\n")]
+
+
 def journal_matches(names: Iterable[str]) -> list[str]:
     """Return the journalctl arguments that select all entries of these containers or jobs.
 

@@ -37,9 +37,10 @@ def _its_clock(settled: World, monkeypatch) -> None:
 def test_show_masks_secrets(world: World) -> None:
     root = world.root("athens")
     text = gitmesh("show", "gitea", "--root", root).output
-    parsed = validated_json("shown", gitmesh("show", "gitea@athens", "--root", root, "--format", "json"))[
-        "containers"
-    ]
+    shown = validated_json("shown", gitmesh("show", "gitea@athens", "--root", root, "--format", "json"))
+    parsed = shown["containers"]
+    assert shown["secrets"]["gitea@athens.database"] == ["GITEA__database__PASSWD__FILE"]
+    assert all(name in text for name in shown["secrets"])
     assert parsed["gitea"]["variables"]["GITEA__database__USER"] == "gitea_athens_a"
     assert parsed["gitea"]["mounts"]["/var/lib/gitea"] == "/var/lib/mesh/gitea/data"
     assert "/run/secrets/gitea__database__passwd__file  <-  ********" in text
@@ -49,7 +50,7 @@ def test_show_masks_secrets(world: World) -> None:
         each
         for value in secrets
         for each in encoded_forms(value)
-        if each.decode() in text + json.dumps(parsed)
+        if each.decode() in text + json.dumps(shown)
     ]
 
 
@@ -61,6 +62,13 @@ def test_show_masks_secrets(world: World) -> None:
         ("logs gitea --container web", 2, "available: gitea, first-start"),
         ("exec gitea --container web", 2, "one of: gitea"),
         ("exec gitea --db", 2, "sparta"),
+        ("exec gitea --job tidy", 2, "`tidy`"),
+        ("exec gitea --job first-start", 2, "--new"),
+        ("exec gitea --job tidy --new", 2, "--job"),
+        ("exec gitea --forward 0.0.0.0:80:80", 2, "LOCAL:PORT"),
+        ("exec gitea --forward 65536", 2, "LOCAL:PORT"),
+        ("exec gitea --forward 80 -- ls", 2, "--forward"),
+        ("exec gitea --db --forward 5433", 2, "sparta"),
         ("restart gitea", 1, "has never been started"),
         ("reveal gitea@athens.admin --now --stdout", 2, "no vault runs on this node"),
         ("reveal gitea@athens.admin --now", 2, "not a terminal"),
