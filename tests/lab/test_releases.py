@@ -213,6 +213,7 @@ def test_scheduled_job_runs_now_and_never_beside_another_run(booted: Lab) -> Non
 def through_forward(booted: Lab, options: str, client: str) -> str:
     """Return the output of `gitmesh exec OPTIONS`, which forwards the port 15000, and of `client`."""
     script = f"""
+        : > ~/forward.log
         gitmesh exec notes@{SECOND} {options} > ~/forward.log & forward=$!
         trap 'kill $forward 2> /dev/null || true' EXIT
         until grep -q 127.0.0.1:15000 ~/forward.log; do kill -0 $forward; sleep 0.5; done
