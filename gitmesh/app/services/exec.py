@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from msgspec import Struct
+
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import warn
 from gitmesh.app.names import candidates_hint, matching_ids, select_id
@@ -137,32 +139,54 @@ def _select_database(name: str, declarations: Iterable[Declaration]) -> tuple[st
     return id_, providers[id_]
 
 
-def open_database(root: Path, name: str, arguments: Sequence[str], *, terminal: bool) -> int:
-    """Run the client of a database on this node with its consumer's login. Raises `CommandError`."""
-    with access.node_errors("exec"):
-        declaration = access.local_declaration(root)
-        id_, provider = _select_database(name, [declaration])
-        served = {(by, each.to): (provision, each) for by, provision, each in _served_databases(declaration)}
-        if node_of(provider) != declaration.node:
-            raise UsageError(
-                f"the server of {id_} runs on {node_of(provider)}, not on {declaration.node}",
-                f"gitmesh exec {id_} --db",
-            )
-        provision, consumer = served.get((provider, id_), (ProvisionSpec(), None))
-        for container, spec in declaration.assignments[provider].containers.items():
-            port = next((each.listens for each in spec.publish if each.port == provision.port), None)
-            if port and consumer:
-                own, backend = _read_login(root, provider, provision, port, consumer)
-                with (
-                    _running(declaration, provider, container) as unit,
-                    _with_connection(own, backend) as login,
-                ):
-                    return run_database_client(unit, spec.reads_as, login, arguments, terminal=terminal)
-    raise CommandError(
+class LocalDatabase(Struct, frozen=True):
+    """The database requirement `id`, whose server `provider` runs on this node."""
+
+    declaration: Declaration
+    id: str
+    provider: str
+    provision: ProvisionSpec
+    consumer: ConsumerSpec
+
+
+def find_local_database(root: Path, name: str) -> LocalDatabase:
+    """Return the database that `name` selects. Raises `CommandError` unless this node serves it."""
+    declaration = access.local_declaration(root)
+    id_, provider = _select_database(name, [declaration])
+    if node_of(provider) != declaration.node:
+        raise UsageError(
+            f"the server of {id_} runs on {node_of(provider)}, not on {declaration.node}",
+            f"gitmesh exec {id_} --db",
+        )
+    for by, provision, consumer in _served_databases(declaration):
+        if (by, consumer.to) == (provider, id_):
+            return LocalDatabase(declaration, id_, provider, provision, consumer)
+    raise unknown_server_error(id_, provider)
+
+
+def unknown_server_error(id_: str, provider: str) -> CommandError:
+    return CommandError(
         f"{provider} does not run the database server in a container that gitmesh can identify\n"
         f"use your own client with the address and login from `gitmesh explain {id_}`",
         f"gitmesh reveal {id_} --now",
     )
+
+
+def open_database(root: Path, name: str, arguments: Sequence[str], *, terminal: bool) -> int:
+    """Run the client of a database on this node with its consumer's login. Raises `CommandError`."""
+    with access.node_errors("exec"):
+        found = find_local_database(root, name)
+        for container, spec in found.declaration.assignments[found.provider].containers.items():
+            if port := next(
+                (each.listens for each in spec.publish if each.port == found.provision.port), None
+            ):
+                own, backend = read_database_login(root, found, port)
+                with (
+                    _running(found.declaration, found.provider, container) as unit,
+                    _with_connection(own, backend) as login,
+                ):
+                    return run_database_client(unit, spec.reads_as, login, arguments, terminal=terminal)
+    raise unknown_server_error(found.id, found.provider)
 
 
 @contextmanager
@@ -186,9 +210,7 @@ def _with_connection(own: DatabaseLogin, backend: Backend | None) -> Iterator[Da
         yield login
 
 
-def _read_login(
-    root: Path, provider: str, provision: ProvisionSpec, port: int, consumer: ConsumerSpec
-) -> tuple[DatabaseLogin, Backend | None]:
+def read_database_login(root: Path, found: LocalDatabase, port: int) -> tuple[DatabaseLogin, Backend | None]:
     """Decrypt the consumer's login and its server's from the documents that this node last accepted."""
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.outbox import load_outbox
@@ -199,6 +221,7 @@ def _read_login(
     from gitmesh.host.pull.steps.fetch import last_accepted
     from gitmesh.host.pull.steps.verify import reopen
 
+    provider, provision, consumer = found.provider, found.provision, found.consumer
     with RootDir(root) as files:
         node = LocalNode.read(read_installation(root), files, int(time.time()))
         bundle = reopen(node, last_accepted(node).accepted, Notes(), older_root=True)

@@ -20,7 +20,12 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.remote import access
 from gitmesh.app.remote.ssh import gitmesh_words, require_release, run_as_root
 from gitmesh.app.remote.tunnel import LOOPBACK, hold_tunnel, require_free_port
-from gitmesh.app.services.exec import _read_login, _select_database, _served_databases, select_container
+from gitmesh.app.services.exec import (
+    find_local_database,
+    read_database_login,
+    select_container,
+    unknown_server_error,
+)
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.format_versions import V0_5
 from gitmesh.fsops import RootDir
@@ -133,18 +138,13 @@ def locate_port(root: Path, name: str, request: ForwardRequest) -> ForwardDestin
 
 
 def _locate_database(root: Path, name: str) -> ForwardDestination:
-    declaration = access.local_declaration(root)
-    id_, provider = _select_database(name, [declaration])
-    for by, provision, consumer in _served_databases(declaration):
-        if (by, consumer.to) == (provider, id_) and provision.address and provision.port:
-            access.require_running(declaration, provider)
-            login, _ = _read_login(root, provider, provision, provision.port, consumer)
-            host = provision.address
-            return ForwardDestination(id_, host, provision.port, user=login.user, database=login.database)
-    raise UsageError(
-        f"the server of {id_} is {provider}, which {declaration.node} does not run",
-        f"gitmesh exec {id_} --db --forward PORT",
-    )
+    found = find_local_database(root, name)
+    host, port = found.provision.address, found.provision.port
+    if not (host and port):
+        raise unknown_server_error(found.id, found.provider)
+    access.require_running(found.declaration, found.provider)
+    login, _ = read_database_login(root, found, port)
+    return ForwardDestination(found.id, host, port, user=login.user, database=login.database)
 
 
 def _locate_container_port(root: Path, name: str, request: ForwardRequest) -> ForwardDestination:
@@ -155,7 +155,7 @@ def _locate_container_port(root: Path, name: str, request: ForwardRequest) -> Fo
         container: each
         for container, spec in containers.items()
         for each in spec.publish
-        if (each.listens, each.protocol) == (request.port, "tcp")
+        if each.listens == request.port and "tcp" in each.protocol.split("+")
     }
     only = next(iter(published)) if len(published) == 1 else None
     chosen = select_container(id_, containers, request.container or only)
