@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import socket
 import subprocess
 import time
@@ -14,11 +13,11 @@ from typing import NoReturn
 from gitmesh.app.errors import CommandError
 from gitmesh.app.remote.access import Route, missing_ssh_errors
 from gitmesh.app.remote.ssh import KEY_ONLY
-from gitmesh.app.signals import handling_signals
+from gitmesh.app.signals import interrupt_only_once
 
 LOOPBACK = "127.0.0.1"
 _OPTIONS = (
-    *("-N", "-o", "ExitOnForwardFailure=yes", "-o", "ServerAliveInterval=30"),
+    *("-T", "-o", "ExitOnForwardFailure=yes", "-o", "ServerAliveInterval=30"),
     *("-o", "ControlPath=none"),  # a shared login would keep the port open after Ctrl-C
 )
 _REJECTION_SECONDS = 0.5
@@ -39,11 +38,11 @@ def require_free_port(port: int, example: str) -> None:
 def hold_tunnel(route: Route, local: int, host: str, port: int, on_ready: Callable[[], None]) -> NoReturn:
     """Forward `local` to `host` and `port`, as the node sees them, until a signal. Raises `CommandError`."""
     command = route.ssh(*KEY_ONLY, *_OPTIONS, "-L", f"{LOOPBACK}:{local}:[{host}]:{port}")
-    endings = (each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) != signal.SIG_IGN)
     with (
-        handling_signals(endings, _interrupt),
+        interrupt_only_once(),
         missing_ssh_errors(),
-        subprocess.Popen(command, stdin=subprocess.DEVNULL) as ssh,
+        # Unlike `ssh -N`, `cat` ends with its input, so even SIGKILL for this process closes the port.
+        subprocess.Popen([*command, "cat"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as ssh,
     ):
         try:
             if _await_listener(ssh, route, local):
@@ -52,10 +51,6 @@ def hold_tunnel(route: Route, local: int, host: str, port: int, on_ready: Callab
         finally:
             ssh.terminate()
     raise CommandError(f"the SSH connection to {route.host} has ended", route.command_line)
-
-
-def _interrupt(*_: object) -> NoReturn:
-    raise KeyboardInterrupt
 
 
 def _await_listener(ssh: subprocess.Popen[bytes], route: Route, local: int) -> bool:

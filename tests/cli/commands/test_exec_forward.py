@@ -6,7 +6,8 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import contextmanager
+import time
+from contextlib import contextmanager, suppress
 
 import pytest
 
@@ -94,6 +95,20 @@ def test_port_is_forwarded_on_loopback_until_a_signal(service, ending):
         process.send_signal(ending)
         assert process.wait(30) == 130
     socket.create_server(("127.0.0.1", local)).close()
+
+
+@pytest.mark.system
+def test_port_closes_even_if_the_command_is_killed(service):
+    local = free_port()
+    with forwarding(local) as process:
+        for _ in ("the node's trial", "the operator's trial"):
+            service.accept()[0].close()
+        process.kill()
+    for _ in range(100):
+        with suppress(OSError), socket.create_server(("127.0.0.1", local)):
+            return
+        time.sleep(0.1)
+    pytest.fail("ssh still listens")
 
 
 @pytest.mark.system
