@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from gitmesh.host.node.programs import ContainerError, run, unit_state
 from gitmesh.host.runtimes.last_run import (
-    STARTING,
+    SUCCEEDED,
     JournalEntry,
     ending_of,
     entries_after,
@@ -23,8 +23,6 @@ from gitmesh.host.runtimes.last_run import (
 )
 
 _POLL_SECONDS = 0.5
-_SKIPPED = "0e4284a0caca4bfc81c0bb6786972673"
-"""systemd's message ID for a service whose `ExecCondition=` was not met."""
 
 
 def await_job(service: str, on_wait: Callable[[], None]) -> None:
@@ -66,8 +64,7 @@ def job_exit_code(events: Sequence[JournalEntry], start_code: int, start_errors:
 
     Raises `ContainerError` if the job did not run or was cut off. systemctl exits with 0 for a skipped job.
     """
-    kinds = set(map(systemd_message_id, events))
-    if not start_code and (STARTING not in kinds or _SKIPPED in kinds):
+    if not start_code and SUCCEEDED not in map(systemd_message_id, events):
         raise ContainerError("systemd skipped it, because the service is paused or its data is being moved")
     if not start_code:
         return 0

@@ -29,10 +29,10 @@ _OTHER_COMMAND = re.compile(r"Exec(?!Start$)")
 # Message IDs from systemd's catalogue.
 STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
-_SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
+SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
 _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
 RESTARTED = "5eb03494b6584870a536b337290809b3"
-_FINISHED = frozenset((_EXITED, _SUCCEEDED, _FAILED))
+_FINISHED = frozenset((_EXITED, SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
 _NO_CONTROLLER = re.compile(

@@ -4,7 +4,7 @@ import pytest
 
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.operate.manual_job import job_exit_code
-from gitmesh.host.runtimes.last_run import STARTING
+from gitmesh.host.runtimes.last_run import STARTING, SUCCEEDED
 
 
 def event(message_id, **fields):
@@ -22,7 +22,8 @@ DONE = event("39f53479d3a045ac8e11786248231fbf")
 @pytest.mark.parametrize(
     ("events", "start_code", "code"),
     [
-        ([BEGAN, DONE], 0, 0),
+        ([BEGAN, event(SUCCEEDED), DONE], 0, 0),
+        pytest.param([event(SUCCEEDED), DONE], 0, 0, id="joined-a-run-that-had-just-begun"),
         ([BEGAN, exited("ExecStart", "exited", 7)], 1, 7),
         ([BEGAN, exited("ExecStart", "killed", 15)], 1, 143),
     ],
@@ -36,6 +37,7 @@ def test_exit_code_is_that_of_the_job(events, start_code, code):
     [
         pytest.param([DONE], 0, id="fenced"),
         pytest.param([BEGAN, event("0e4284a0caca4bfc81c0bb6786972673"), DONE], 0, id="skipped"),
+        pytest.param([BEGAN, DONE], 0, id="skipped-without-a-message"),
         pytest.param([BEGAN, exited("ExecStartPre", "exited", 1)], 1, id="data-missing"),
         pytest.param([BEGAN, exited("ExecStart", "exited", 0)], 1, id="cut-off"),
     ],

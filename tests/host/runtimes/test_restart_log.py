@@ -20,7 +20,7 @@ def restarted(number):
 
 
 START = systemd(last_run.STARTING)
-KILLED = [{"_TRANSPORT": "stdout", "MESSAGE": f"{EXIT_PREFIX}137 (SIGKILL)"}, systemd(last_run._SUCCEEDED)]
+KILLED = [{"_TRANSPORT": "stdout", "MESSAGE": f"{EXIT_PREFIX}137 (SIGKILL)"}, systemd(last_run.SUCCEEDED)]
 NO_MEMORY = systemd(last_run._NO_MEMORY)
 
 
