@@ -6,7 +6,7 @@ No message quotes the file, except for the names of valid variables (C10).
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.common.value import UNSET, ComposeProblem, ComposeValue
 from gitmesh.composefile.read.dotenv import KEEP_LITERAL
 from gitmesh.composefile.read.load import read_lone_env_file
-from gitmesh.composefile.secrets.lone_variables import is_evidently_secret, may_be_secret
+from gitmesh.composefile.secrets.lone_variables import is_evidently_secret, is_switch, may_be_secret
 from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.container_settings import (
     Setting,
@@ -41,8 +41,6 @@ from gitmesh.trust.secret import Secret
 _FILE = "_FILE"
 """The suffix of a variable that receives its secret as a file."""
 _MAX_PROBLEMS = 10
-_SHORTEST_REUSED = 4
-_PATH = re.compile(r"[\w./~\\: -]*")
 _LOCALHOST = re.compile(r"(?<![\w.-])(?:localhost|127\.0\.0\.1)(?![\w.-])")
 
 
@@ -140,7 +138,9 @@ def load_variable_file(
     """Return one edit for all variables of `file`, which is `-` for standard input. Raises `CommandError`."""
     current = _CurrentVariables.of(checkout, scope)
     found = _read_file(file, current.module)
-    doubtful = set(found) if encrypt_all else _doubtful_names(found) - _chosen_as_plain(current, found)
+    doubtful = (
+        set(found) if encrypt_all else _doubtful_names(current, found) - _chosen_as_plain(current, found)
+    )
     variables = [_decide(current, name, found, is_doubtful=name in doubtful) for name in found]
 
     def values_that_are(outcome: VariableOutcome) -> dict[str, str]:
@@ -150,9 +150,22 @@ def load_variable_file(
     plain, secret = values_that_are(VariableOutcome.PLAIN), values_that_are(VariableOutcome.ENCRYPTED)
     edit = _draft_edit(checkout, scope, plain, secret)
     name_change(f"Set {scope.owner} variables from a file")
-    return LoadedFile(
-        replace(edit, notes=[*edit.notes, *exposed_input_warnings(checkout, [file])]), variables
-    )
+    warnings = [*_renaming_warnings(variables, found), *exposed_input_warnings(checkout, [file])]
+    return LoadedFile(replace(edit, notes=[*edit.notes, *warnings]), variables)
+
+
+def _renaming_warnings(
+    variables: Sequence[LoadedVariable], found: Mapping[str, ComposeValue]
+) -> Iterator[str]:
+    """Warn about each value that the application will not find under its name."""
+    for each in variables:
+        passed_as = _key_of(each.name, found[each.name].text).removeprefix("env.")
+        if passed_as != each.name and each.outcome is VariableOutcome.ENCRYPTED:
+            yield (
+                f"warning: {each.name} was not set, because a variable cannot have several lines; "
+                f"the application must read the file that {passed_as} names\n"
+                "  if it decodes `\\n` itself, write the value on one line, in single quotes"
+            )
 
 
 def _read_file(file: Path, module: Module) -> dict[str, ComposeValue]:
@@ -182,10 +195,11 @@ def _key_of(name: str, value: str) -> str:
     return f"env.{name.removesuffix(_FILE)}{_FILE}" if has_line_break_or_control(value) else f"env.{name}"
 
 
-def _doubtful_names(found: Mapping[str, ComposeValue]) -> set[str]:
+def _doubtful_names(current: _CurrentVariables, found: Mapping[str, ComposeValue]) -> set[str]:
     """Return the variables that may be secret, or that repeat a secret, as `${PASSWORD}` does."""
     doubtful = {name for name, each in found.items() if may_be_secret(name, each.text)}
-    secrets = [found[name].text for name in doubtful if len(found[name].text) >= _SHORTEST_REUSED]
+    known = {name for name in found if current.is_secret(f"env.{name}") and not is_switch(found[name].text)}
+    secrets = [found[name].text for name in doubtful | known]
     return doubtful | {name for name, each in found.items() if any(text in each.text for text in secrets)}
 
 
@@ -203,16 +217,14 @@ def _decide(
     if reason := _why_skipped(current, name, found):
         return LoadedVariable(name, line, VariableOutcome.SKIPPED, reason)
     if is_content:
-        note = (
-            f"has several lines, so the application must read it from the file in {key.removeprefix('env.')}"
-        )
+        note = f"is passed as a file, in {key.removeprefix('env.')}"
         return LoadedVariable(name, line, VariableOutcome.ENCRYPTED, note)
     is_unchanged = current.has_text(key, value)
     was_secret = current.is_secret(key) and not is_unchanged
     notes = ["replaces the current secret"] * was_secret
     notes += ["names localhost, which is the container itself"] * bool(_LOCALHOST.search(value))
     if name.endswith(_FILE) and value:  # encrypted, the path would become the content of a file
-        notes.append("is a path, and the file was not copied")
+        notes += ["is a path, and the file was not copied"] * (not is_switch(value))
     elif value and (is_doubtful or was_secret):
         return LoadedVariable(name, line, VariableOutcome.ENCRYPTED, "; ".join(notes))
     outcome = VariableOutcome.UNCHANGED if is_unchanged else VariableOutcome.PLAIN
@@ -230,8 +242,7 @@ def _why_skipped(current: _CurrentVariables, name: str, found: Mapping[str, Comp
         return f"has several lines, and the file also defines {key.name}" * is_taken
     if not value and current.is_secret(key.text):
         return "is empty, so the current secret is kept"
-    is_path = _PATH.fullmatch(value) and not is_evidently_secret(name, value)
-    if name.endswith(_FILE) and (current.is_secret(key.text) or not is_path):
+    if name.endswith(_FILE) and (current.is_secret(key.text) or may_be_secret(name, value)):
         return f"to supply the file's content, use `gitmesh set {current.owner} {key.text} --secret < FILE`"
     return ""
 

@@ -19,6 +19,7 @@ from gitmesh.composefile.read.yaml import CONFLICT, OPEN_MERGE
 
 _LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
 _NAME = re.compile(r"[\w.\-\[\]]+")
+_LONG_FRAGMENT = 12
 KEEP_LITERAL = "put the value in single quotes to keep it literal"
 _QUOTED = re.compile(r"""\s*(["'])((?:\\.|(?!\1)[^\\])*)\1[ \t;]*(?:#[^\n]*)?\s*""", re.DOTALL)
 _ESCAPE = re.compile(r'\\(?:([abcfnrtv$"\\])|0([0-7]{0,3}))')
@@ -64,6 +65,8 @@ def read_variables(
         if head[2] is None:
             if head[1] in known:
                 found[head[1]] = ComposeValue(known[head[1]], at)
+            elif portable:  # it may continue the value of the previous line
+                bad.append(_not_an_assignment(at))
             continue
         value, position = _parse_value(text, head.end(), end)
         if value is None:
@@ -77,8 +80,9 @@ def read_variables(
             found[head[1]] = ComposeValue(value, at)
         except ComposeSyntaxError as error:
             bad.append(error.problem)
-    if bad:
-        bad += [_not_an_assignment(found.pop(name).at) for name in _base64_fragments(found)]
+    fragments = _base64_fragments(found)
+    if bad or (portable and any(found[name].text or len(name) >= _LONG_FRAGMENT for name in fragments)):
+        bad += [_not_an_assignment(found.pop(name).at) for name in fragments]
         problems += (replace(each, hides_value=True) for each in bad)
     return found
 

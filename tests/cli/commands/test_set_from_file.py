@@ -83,6 +83,9 @@ def test_untidy_file_reads_like_a_clean_one(tmp_path, encoding, newline):
         *("HOOK_URL=https://ntfy.example.org/tulip", "SENTRY_DSN=https://abc@example.org/1"),
         *("CACHE_URL=redis://:tulip@cache", "API_URL=https://example.org?k=tulip"),
         "CLIENT_ID=9f8e7d6c5b4a39281706f5e4",
+        *("ADMIN_PIN=123", "DB_PASSWORD_PROD=12345", "AUTH_HEADER=Bearer tulip", "BASIC_AUTH=ann:1234"),
+        *("SMTP_SERVER=ann:tulip@mail", "ADMIN_LOGIN=ann:tulip", "PING_URL=ntfy.example.org/tulip"),
+        *("WEBHOOK_URL=https://tulip.example.org", "ALERTS=ntfy://tulip", "PASSWORD_FILE=tulip"),
     ],
 )
 def test_doubtful_value_is_encrypted(line):
@@ -94,6 +97,7 @@ def test_doubtful_value_is_encrypted(line):
     [
         *("NODE_ENV=production", "WORKERS=4", "TZ=Europe/Berlin", "SMTP_HOST=mail.example.org"),
         *("REQUIRE_PASSWORD=true", "ORIGINS=https://a.example.org,https://b.example.org", "TOKEN="),
+        *("TOKEN_TTL=3600", "KEY_FILE=./key.pem", "LOG_TO_FILE=true", "CACHE_HOST=cache:6379"),
     ],
 )
 def test_evident_setting_stays_plain(line):
@@ -104,7 +108,7 @@ def test_evident_setting_stays_plain(line):
     "line",
     [
         *("GMCANARY is no assignment", 'A="GMCANARY', 'A="{"GMCANARY":1}"', "A=pa$$GMCANARY"),
-        *("A=pa$GMCANARY", "A=pa$GMCANARY1", "1GMCANARY=x"),
+        *("A=pa$GMCANARY", "A=pa$GMCANARY1", "1GMCANARY=x", "GMCANARYab", "GMCANARYab==", "GMCANARYabcdefg="),
     ],
 )
 def test_unreadable_line_is_located_but_not_quoted(mesh, line):
@@ -125,6 +129,33 @@ def test_variables_of_the_module_are_kept_and_a_second_load_changes_nothing(mesh
     before = file_contents(mesh)
     assert outcomes(mesh, "app", text) == {"TZ": "unchanged", "LOG_FILE": "unchanged", **skipped}
     assert file_contents(mesh) == before
+
+
+@pytest.mark.integration
+@pytest.mark.in_process_git
+def test_usual_lines_of_frameworks_load(world):
+    text = r"""
+APP_NAME="My Shop"
+MAIL_FROM_NAME="${APP_NAME}"
+REDIS_PASSWORD=null
+AWS_BUCKET=
+VITE_BUCKET="${AWS_BUCKET}"
+APP_KEY=base64:GMCANARY+a/b=
+SECRET_KEY='django-insecure-GMCANARY$x#(=a "b\c'
+DB_PASS=abc
+DB_NAME=shop-${DB_PASS}
+FIREBASE_KEY="GMCANARY\nline\n"
+"""
+    result = validated_json("edited", load(world.mesh, "gitea", text, "--format=json"))
+    encrypted = {each["name"] for each in result["variables"] if each["outcome"] == "encrypted"}
+    assert encrypted == {"APP_KEY", "SECRET_KEY", "DB_PASS", "DB_NAME", "FIREBASE_KEY"}
+    assert result["result"] == "resolved" and any("FIREBASE_KEY_FILE" in each for each in result["notes"])
+    values = open_mesh(world.mesh).mesh.assignments["gitea@athens"].values
+    assert [values[f"env.{name}"] for name in ("MAIL_FROM_NAME", "REDIS_PASSWORD", "VITE_BUCKET")] == [
+        "My Shop",
+        "null",
+        "",
+    ]
 
 
 def test_earlier_choices_of_the_operator_hold(mesh):
