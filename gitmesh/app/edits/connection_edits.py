@@ -10,7 +10,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.isolation import NO_OUTBOUND, Isolation
+from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND, Isolation
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.core.model.reference import references
 from gitmesh.core.resolve.connections import target_problem
@@ -28,11 +28,12 @@ def set_connections(draft: AssignmentDraft, id_: str, key: str, value: Json) -> 
     """Return an edit that sets a list, changes it if `key` ends in `+` or `-`, or removes it for None."""
     mesh, name = draft.checkout.mesh, key.rstrip("+-")
     assignment = mesh.assignments[id_]
-    if value is None or (key, value) == ("outbound", "any"):
+    is_empty_list = str(value).replace(" ", "") == "[]"
+    if value is None or (key, value) == ("outbound", ANY_OUTBOUND) or (key == "connects" and is_empty_list):
         draft.drop([name])
         return draft_edit(draft, id_)
 
-    if (key, value) == ("outbound", NO_OUTBOUND):
+    if key == "outbound" and (value == NO_OUTBOUND or is_empty_list):
         draft.put([name], [])
     elif key.endswith("-"):
         current = assignment.connects if name == "connects" else assignment.outbound or ()
@@ -91,7 +92,10 @@ def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
     entries = _split_entries(value)
     for entry in entries:
         if not entry:
-            raise UsageError(f"`{name}` has an empty entry\n  to remove the key, pass --unset {name}")
+            fix = f"to remove the key, pass --unset {name}"
+            if name == "outbound":
+                fix = "to allow no addresses, pass outbound=none; to allow all, pass outbound=any"
+            raise UsageError(f"`{name}` has an empty entry\n  {fix}")
         if name == "outbound" and (problem := address_range_problem(entry)):
             raise UsageError(f"outbound: `{entry}`: {problem}\n  or pass outbound=none or outbound=any")
         if name == "connects" and (found := target_problem(mesh, entry)):

@@ -85,10 +85,7 @@ def select_for_tag(
     checkout: Checkout, target: str, reference: str, containers: Sequence[str]
 ) -> tuple[list[ImageLine], Lookup]:
     """Return the images that `[REPOSITORY:]TAG[@DIGEST]` replaces, and their lookup. Raises CommandError."""
-    parsed = _REFERENCE.fullmatch(reference)
-    if parsed is None:
-        raise UsageError(f"`{reference}` is not an image tag\nuse the form [REPOSITORY:]TAG[@sha256:DIGEST]")
-    name, tag, digest = parsed.groups()
+    name, tag, digest = parse_tag_reference(reference)
     if service := _single_assignment(checkout, target):
         known = [replace(each, is_inherited=False) for each in assignment_images(checkout, service)]
     else:
@@ -97,7 +94,7 @@ def select_for_tag(
         each
         for each in known
         if not containers or each.keys[1] in containers
-        if not name or each.repository == repository(f"{name}:{tag}")
+        if not name or each.repository.lower() == name
     ]
     if not (name or containers):
         module = service.source_module if service else module_of(target)
@@ -113,6 +110,15 @@ def select_for_tag(
         how = "pass --container" if name else "pass REPOSITORY:TAG or --container"
         raise UsageError(f"`{target}` uses several images:{table}\n{how}")
     return lines, partial(set_image, tag=tag, digest=digest)
+
+
+def parse_tag_reference(reference: str) -> tuple[str | None, str, str | None]:
+    """Return the qualified repository in lower case, the tag and the digest. Raises UsageError."""
+    parsed = _REFERENCE.fullmatch(re.sub("^(?:docker|https?)://", "", reference))
+    if parsed is None:
+        raise UsageError(f"`{reference}` is not an image tag\nuse the form [REPOSITORY:]TAG[@sha256:DIGEST]")
+    name, tag, digest = parsed.groups()
+    return name and repository(f"{name.lower()}:{tag}"), tag, digest
 
 
 def _single_assignment(checkout: Checkout, name: str) -> Assignment | None:

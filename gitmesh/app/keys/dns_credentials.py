@@ -16,7 +16,19 @@ CREDENTIALS_HELP = (
     "write your provider's variables to a file, one on each line, such as CF_DNS_API_TOKEN=...\n"
     f"{PROVIDER_LIST}"
 )
-_VARIABLE = re.compile(rb"(export +)?[A-Z][A-Z0-9_]* *=[^=].*")
+_VARIABLE = re.compile(r"(?:export +)?[A-Z][A-Z0-9_]* *=(?P<value>[^=].*)")
+_CONTINUATION = re.compile(r"[ \t]+\\[ \t]*(?=\r?$)", re.MULTILINE)
+"""Ends each line of the shell commands in lego's documentation."""
+_QUOTED = re.compile(r""" *("[^"]+"|'[^']+')(?:[ \t]+#.*)?""")
+_COMMENT = re.compile(r"( *[^\s#]\S*)[ \t]+#.*")
+_QUOTES = "\"'`\u00ab\u00bb\u2018\u2019\u201a\u201c\u201d\u201e"
+_MISREAD_VALUES = {
+    r"\S\s+[A-Za-z_]\w*=": "has a second variable",
+    r"\s#|^#(?:\s|$)": "has a comment that would become part of the value",
+    rf"^ *[{_QUOTES}]|[{_QUOTES}]$": "has quotes that are not one pair of straight quotes around a value",
+    r"[;\\]$": "ends in a semicolon or backslash",
+}
+"""Shell syntax that the module's script would pass to lego as part of an unquoted value."""
 
 
 class DnsCredentialsError(ValueError):
@@ -40,13 +52,33 @@ def prepare_dns_credentials(value: Secret) -> Secret:
     raw = value.reveal()
     encoding = "utf-16" if raw.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
     try:
-        converted = raw.decode(encoding).encode()
+        text = _CONTINUATION.sub("", raw.decode(encoding))
     except UnicodeDecodeError:
         raise DnsCredentialsError("the credentials are not UTF-8 text") from None
-    lines = [line.strip() for line in converted.splitlines()]
+    lines = [line.strip(" \t\r") for line in text.split("\n")]
     for number, line in enumerate(lines, 1):
-        if line and not line.startswith(b"#") and not _VARIABLE.fullmatch(line):
-            raise DnsCredentialsError(f"line {number} is not NAME=value with an upper-case name")
+        if problem := _line_problem(line):
+            raise DnsCredentialsError(f"line {number} {problem}")
     if not any(_VARIABLE.fullmatch(line) for line in lines):
         raise DnsCredentialsError("the credentials have no NAME=value line")
-    return Secret(converted)
+    return Secret(text.encode())
+
+
+def _line_problem(line: str) -> str | None:
+    """Return why the module's `renew.sh` would misread the line, or None."""
+    if "\r" in line:
+        return "ends in a carriage return (CR) alone; save the file with LF or CRLF line endings"
+    if not line or line.startswith("#"):
+        return None
+    variable = _VARIABLE.fullmatch(line)
+    if variable is None:
+        return "is not NAME=value with an upper-case name"
+    quoted = _QUOTED.fullmatch(variable["value"])
+    without_comment = quoted or _COMMENT.fullmatch(variable["value"])
+    value = without_comment[1] if without_comment else variable["value"]
+    if not value.isprintable():
+        return "has a tab or an invisible character in its value"
+    for pattern, problem in () if quoted else _MISREAD_VALUES.items():
+        if re.search(pattern, value):
+            return f"{problem}; if the value is correct, put it in single quotes"
+    return None

@@ -8,6 +8,8 @@ from pathlib import Path
 from msgspec import Struct
 from nacl.utils import random
 
+from gitmesh.core.contract.string_formats import FORMATS
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh import __version__, fsops
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.shipped import STARTER_MODULES
@@ -106,7 +108,7 @@ def _render_mesh_yaml(options: InitOptions) -> str:
         "check-images: true\n\n"
         "# Keep recent requests on Caddy's node, for `gitmesh logs NAME --requests`.\n"
         "request-log: true\n\n"
-        f"domain: {render(options.domain)}\n"
+        f"domain: {render(_domain_to_write(options.domain))}\n"
     )
 
 
@@ -157,3 +159,8 @@ gitmesh sync --commit                       # deploy your edits now and wait for
 gitmesh status                              # show running, waiting and failed services
 ```
 """
+
+
+def _domain_to_write(domain: str) -> str:
+    """Return a valid domain in its canonical form. Encoding an invalid one would hide the mistake."""
+    return canonical_hostname(domain) if FORMATS["hostname"][1](domain) else domain

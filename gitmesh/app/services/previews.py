@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.close_previews import update_purge_requests
 from gitmesh.app.edits.save_edits import MeshEdit
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.images.updates import look_up_images, select_for_tag
+from gitmesh.app.images.updates import look_up_images, parse_tag_reference, select_for_tag
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.workspace.arguments import check_instance_name, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.image_overrides import image_owners, serving_image
+from gitmesh.core.model.image_overrides import application_image, image_owners
 from gitmesh.core.model.mesh import PRODUCTION, Assignment
-from gitmesh.core.model.preview import preview_name, preview_number
+from gitmesh.core.model.preview import preview_host, preview_name, preview_number
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.resolve.resolver import Resolution
+
+_PUBLIC_SUFFIX = re.compile(r"[^.]*|(?:ac|co|com|edu|go|gov|gv|ltd|me|ne|net|or|org|plc)\.[a-z]{2}")
+"""The common names under which anyone can register a domain. Others get a warning."""
+_LAST_TIME = int(datetime(9999, 12, 31, tzinfo=UTC).timestamp())
 
 
 def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: int) -> MeshEdit:
@@ -33,22 +39,51 @@ def open_preview(checkout: Checkout, service: str, number: int, tag: str, now: i
         node = template.node
 
     draft = AssignmentDraft.of(checkout, name, node)
-    expires = _format_time(now + seconds(checkout.mesh.previews.lifetime))
+    expires = _format_time(min(now + seconds(checkout.mesh.previews.lifetime), _LAST_TIME))
     draft.put(["disposable"], {"of": template.module, "expires": expires})
     draft.put(["images"], pin_preview_images(checkout, template, tag))
+    notes = [f"{name} expires at {expires}"]
+    if not existing:
+        notes += _choose_host_names(draft, template, f"{name}@{node}", number)
     changes = {draft.path: draft.blob, **update_purge_requests(draft.after())}
-    return MeshEdit(checkout, changes, [f"{name}@{node}"], [f"{name} expires at {expires}"])
+    return MeshEdit(checkout, changes, [f"{name}@{node}"], notes)
+
+
+def _choose_host_names(draft: AssignmentDraft, template: Assignment, id_: str, number: int) -> list[str]:
+    """Keep a new preview's names inside its template's domain. Return warnings if that is uncertain."""
+    mesh, warnings = draft.after().mesh, []
+    derived = mesh.assignments[id_].values
+    routes = (each for each in mesh.modules[template.module].requires.values() if each.contract == "route")
+    for key in (f"{each.name}.name" for each in routes):
+        if not isinstance(written := template.values.get(key), str) or key not in derived:
+            continue
+        host = canonical_hostname(written)
+        parent = host.partition(".")[2]
+        is_inside = host.endswith(f".{mesh.domain}")
+        is_apex = not is_inside and (host == mesh.domain or bool(_PUBLIC_SUFFIX.fullmatch(parent)))
+        name = preview_host(host, str(number), is_apex=is_apex)
+        if name != derived[key]:
+            draft.put(["values", key], name)
+        if not (is_inside or is_apex):
+            warnings.append(
+                f"warning: {name} is outside the mesh's domain; if {parent} is not yours, run:\n"
+                f"  gitmesh set {id_} {key}={preview_host(host, str(number), is_apex=True)}"
+            )
+    return warnings
 
 
 def pin_preview_images(checkout: Checkout, template: Assignment, tag: str) -> dict[str, str]:
-    """Look up `tag` for the image of the first container that publishes a port. Sidecars keep theirs."""
+    """Look up `[REPOSITORY:]TAG` for the application's image. Sidecars keep theirs."""
     module = require_module(checkout.mesh, template.module)
-    serving = serving_image(module)
-    sharing = [name for name, each in image_owners(module).items() if each.image == serving]
+    image = application_image(module, parse_tag_reference(tag)[0])
+    sharing = [name for name, each in image_owners(module).items() if each.image == image]
     lines, lookup = select_for_tag(checkout, template.id, tag, sharing)
     found = look_up_images(checkout, lines, lookup, lambda _: None)
     if found.errors:
-        raise CommandError(f"{found.errors[0][1]}\npush the image before you open its preview")
+        fix = "push the image before you open its preview"
+        if len({each.image for each in module.containers.values()}) > 1:
+            fix += ", or choose another of the module's images with REPOSITORY:TAG"
+        raise CommandError(f"{found.errors[0][1]}\n{fix}")
     return {each.line.keys[1]: f"{each.tag}@{each.digest}" for each in found.updates}
 
 

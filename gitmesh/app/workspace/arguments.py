@@ -240,6 +240,8 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
             refusals[0].answers[0].text if refusals and refusals[0].answers else "pass a single scalar value"
         )
         raise UsageError(f"cannot parse the value of `{key}`\n{hint}")
+    if text_wanted and "pattern" in schema and check_value(schema, value):
+        value = ",".join(each.strip() for each in str(value).split(","))  # a list in one string
     return validate_value(mesh, module, key, value)
 
 

@@ -182,7 +182,7 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
         raise UsageError("--secret reads the value from a prompt or standard input\nomit VALUE and --unset")
     if (secret or unset) and len(words) == 1:
         return {words[0]: None}
-    if starts_with_key and len(words) == 2 and not unset:
+    if starts_with_key and len(words) == 2 and not unset and not words[1].startswith("="):
         return {words[0]: words[1]}
     values: dict[str, str | None] = {}
     for word in words:
@@ -190,7 +190,7 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
         if unset or not (key and equals):
             raise UsageError(
                 "pass either KEY=VALUE pairs, or one KEY with its VALUE or --unset\n"
-                "quote a value that contains spaces",
+                "put no spaces around `=`, and quote a value that contains spaces",
                 "gitmesh set NAME KEY VALUE",
             )
         if key in values:

@@ -14,7 +14,7 @@ from gitmesh.composefile.common.value import (
     ComposeValue,
     Variables,
 )
-from gitmesh.composefile.read.interpolate import InterpolationError, substitute, without_stray_dollars
+from gitmesh.composefile.read.interpolate import ExpansionLimitError, InterpolationError, substitute, without_stray_dollars
 from gitmesh.composefile.read.yaml import CONFLICT, OPEN_MERGE
 
 _LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
@@ -162,6 +162,8 @@ def _interpolate_value(
     variables = {**{name: each.text for name, each in before.items()}, **known}
     try:
         return substitute(without_stray_dollars(text, variables, at, KEEP_LITERAL, problems), variables, [])
+    except ExpansionLimitError as error:
+        raise ComposeSyntaxError(at, str(error), error.answer) from None
     except InterpolationError:
         raise ComposeSyntaxError(at, "invalid `${` interpolation", KEEP_LITERAL) from None
 

@@ -25,10 +25,19 @@ _BEFORE_DOLLAR = re.compile(
     r"://[^:/@\s]*:(?=[^\s/@]*\$\S*@)|(?<![\w.-])(?=[\w.-]+=|--)([\w.-]+)[= ](?=\S*\$)"
 )
 """The URL user, setting name or option that precedes a word containing `$`."""
+_MAX_DEPTH = 100
+_MAX_SUBSTITUTED = 128 << 10
+"""The characters that variables may add to one value. Linux passes no longer variable to a program."""
 
 
 class InterpolationError(Exception):
     """A malformed `${` expression."""
+
+
+class ExpansionLimitError(InterpolationError):
+    """Variables that are nested too deeply or expand to too much text."""
+
+    answer = "write the value with fewer variables"
 
 
 def interpolate(value: ComposeValue, variables: Variables, problems: list[ComposeProblem]) -> ComposeValue:
@@ -68,6 +77,9 @@ def _interpolate_entry(
         text = without_stray_dollars(text, variables, value.at, "write `$$`", problems)
     try:
         text = substitute(text, variables, used)
+    except ExpansionLimitError as error:
+        problems.append(ComposeProblem(value.at, str(error), error.answer))
+        return None
     except InterpolationError:
         answer = "write `${NAME}`, or `$$` for a literal dollar sign"
         problems.append(ComposeProblem(value.at, "invalid `${` interpolation", answer))
@@ -115,6 +127,8 @@ def substitute(text: str, variables: Variables, used: list[str]) -> str:
             end = _closing_brace(text, position)
             out.append(_expand_braced(text[position:end], variables, used))
             position = end + 1
+    if sum(map(len, out)) > position + _MAX_SUBSTITUTED:
+        raise ExpansionLimitError(f"the variables in this value expand to over {_MAX_SUBSTITUTED >> 10} KiB")
     return "".join((*out, text[position:]))
 
 
@@ -130,6 +144,8 @@ def _closing_brace(text: str, position: int) -> int:
     for index in range(position, len(text)):
         if text[index] == "{":
             depth += 1
+            if depth > _MAX_DEPTH:
+                raise ExpansionLimitError(f"`${{` is nested more than {_MAX_DEPTH} levels deep")
         elif text[index] == "}":
             depth -= 1
             if depth == 0:

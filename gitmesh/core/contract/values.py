@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
+from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.contract.patterns import MAX_MATCHED_LENGTH, compile_pattern, intersect_patterns
 from gitmesh.core.contract.schema_subset import (
     ANNOTATION_KEYWORDS,
@@ -121,6 +122,8 @@ def _string_problem(schema: Schema, value: str) -> str | None:
         if not fits(value):
             if schema["format"] == "hostname" and value.startswith("*."):
                 return f"expected {wanted}; a route takes wildcards in `aliases`, with your own `certificate`"
+            if schema["format"] == "ip-range":
+                return address_range_problem(value) or f"expected {wanted}"
             stray = schema["format"] == "hostname" and has_invalid_character(value)
             return f"expected {wanted}; {INVALID_CHARACTER_HINT}" if stray else f"expected {wanted}"
     if "pattern" in schema:

@@ -76,11 +76,7 @@ class Setting(Struct, frozen=True):
     @property
     def limit(self) -> Json:
         """Return the value, with a size such as `512MB` or `1.5 GiB` in the form that nodes read."""
-        size = _SIZE.fullmatch(str(self.value).lower())
-        if size is None:
-            return self.value
-        amount, unit = size.groups()
-        return amount + unit if amount.isdigit() else f"{int(float(amount) * 1024 ** 'bkmgt'.index(unit))}b"
+        return normalise_size(self.value)
 
     @property
     def requirement(self) -> Requirement:
@@ -189,6 +185,15 @@ def configured_module(mesh: Mesh, assignment: Assignment) -> Module:
         containers={name: runs[each.at] for name, each in module.containers.items()},
         jobs={name: replace(each, spec=runs[each.spec.at]) for name, each in module.jobs.items()},
     )
+
+
+def normalise_size(value: Json) -> Json:
+    """Return a size such as `512MB` or `1.5 GiB` in the form that nodes read, and other values unchanged."""
+    size = _SIZE.fullmatch(str(value).lower())
+    if size is None:
+        return value
+    amount, unit = size.groups()
+    return amount + unit if amount.isdigit() else f"{int(float(amount) * 1024 ** 'bkmgt'.index(unit))}b"
 
 
 def size_in_bytes(size: int | str) -> int:

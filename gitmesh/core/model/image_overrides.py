@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.image_versions import ends_in_commit, tag_of
+from gitmesh.core.model.image_versions import ends_in_commit, repository, tag_of
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module
 from gitmesh.core.model.refusal import At
 
@@ -96,5 +96,15 @@ def _carry_version(version: str, old: str, new: str) -> str:
     return version
 
 
-def serving_image(module: Module) -> str | None:
-    return next((each.image for each in module.containers.values() if each.publish), None)
+def application_image(module: Module, wanted: str | None = None) -> str | None:
+    """Return the image that a preview replaces, or None if it is unclear.
+
+    That is the image of the `wanted` repository, or else the one named like the module, or else that of the
+    first container that publishes a port.
+    """
+    containers = sorted(module.containers.values(), key=lambda each: not each.publish)
+    for each in (*containers, *image_owners(module).values()):
+        name = repository(each.image).lower()
+        if name == wanted or (wanted is None and name.endswith(f"/{module.source_name}")):
+            return each.image
+    return None if wanted else next((each.image for each in containers if each.publish), None)

@@ -16,6 +16,7 @@ from gitmesh.core.model.ids import NAME
 
 INTERFACE_ADDRESSES = "interface-addresses"
 NO_OUTBOUND = "none"
+ANY_OUTBOUND = "any"
 MAX_PORT = 65535
 MAX_BLOCKED = 32
 """The most blocked connections in one report."""

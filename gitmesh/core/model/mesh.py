@@ -627,6 +627,9 @@ class Mesh(Struct, frozen=True):
     id: str
     at: At
     domain: str | None = None
+    """In lower-case ASCII, without a trailing dot."""
+    written_domain: str | None = None
+    """The spelling in mesh.yaml. Modules read this one, because another would restart their containers."""
     timezone: str = "UTC"
     origin: str = ""
     mailbox: str = ""

@@ -46,6 +46,12 @@ def preview_number(name: str) -> str:
     return name.rpartition("-pr-")[2]
 
 
+def preview_host(host: str, number: str, *, is_apex: bool) -> str:
+    """Return a preview's host name: below its template's `host` if that is a domain, otherwise beside it."""
+    label, _, parent = host.partition(".")
+    return f"pr-{number}.{host}" if is_apex else f"{label}-pr-{number}.{parent}"
+
+
 def close_command(template: str) -> str:
     return f"gitmesh preview {template} --close"
 

@@ -25,7 +25,7 @@ from gitmesh.core.resolve.resolver import Resolution
 
 _MESH_TABLES = ("nodes", "assignments", "modules", "contracts", "values", "overrides")
 """Compared entry by entry. Values and overrides appear in the services that they affect."""
-_MESH_HIDDEN = ("handed", "dropped-in", "broken")
+_MESH_HIDDEN = ("handed", "dropped-in", "broken", "written-domain")
 """The digests of supplied secrets, whose steps show a change (C10), and the loader's own notes."""
 _DECLARED_BY_ASSIGNMENT = ("module", "node", "values", "images")
 _DECLARED_BY_CONTAINER = (

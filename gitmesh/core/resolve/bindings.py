@@ -10,6 +10,7 @@ from functools import lru_cache
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.container_settings import value_layers
@@ -111,7 +112,7 @@ def bind_local(
             return _local_binding(assignment, requirement, "mesh", "the mesh", {})
         case ProviderKind.MESH, _:
             facts: dict[str, Json] = {"name": mesh.name, "timezone": mesh.timezone}
-            facts |= {} if mesh.domain is None else {"domain": mesh.domain}
+            facts |= {} if mesh.domain is None else {"domain": _domain_for(mesh, assignment)}
             return _local_binding(assignment, requirement, "mesh", "the mesh", facts)
         case _, "port":
             return None if port is None else _bind_port(mesh, node, assignment, requirement, port)
@@ -129,6 +130,12 @@ def bind_local(
             return _local_binding(assignment, requirement, node.name, "own node", {"location": location})
         case _:
             return _bind_placed_path(node, assignment, requirement)
+
+
+def _domain_for(mesh: Mesh, assignment: Assignment) -> str | None:
+    """Return the domain as written, except for a certificate, whose names must be canonical."""
+    certifies = EDGE_CERTIFICATE in mesh.modules[assignment.module].provides
+    return mesh.domain if certifies else mesh.written_domain or mesh.domain
 
 
 def _local_binding(

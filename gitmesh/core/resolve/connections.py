@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.isolation import Destination, Isolation, ServiceTarget, parse_target
+from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND, Destination, Isolation, ServiceTarget, parse_target
 from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.bindings import Binding
@@ -101,7 +101,9 @@ def check_connections(draft: ResolutionDraft) -> Iterator[Refusal]:
             if parse_target(text) is None:
                 yield _entry_refusal(each, "connects", index, _TARGET_FORMS)
         for index, text in enumerate(each.outbound or ()):
-            if problem := address_range_problem(text):
+            if text in (NO_OUTBOUND, ANY_OUTBOUND):
+                yield _entry_refusal(each, "outbound", index, f"write `outbound: {text}`, without brackets")
+            elif problem := address_range_problem(text):
                 yield _entry_refusal(each, "outbound", index, problem)
 
 

@@ -18,7 +18,10 @@ from gitmesh.host.adapters.base import Backend
 _GATEWAYS = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
 """A proxy on this node appears as podman's gateway, which can have any private address. The port guard
 rejects containers and unlisted machines."""
-_LAST_ADDRESS = r"(?:^|,) *(?:::ffff:)?([0-9A-Fa-f:.\[\]]+)$"
+_IPV4 = r"\[?(?:::(?i:ffff):)?([0-9]+(?:\.[0-9]+){3})\]?(?::[0-9]+)?"
+_IPV6 = r"\[([0-9A-Fa-f:.]+)\](?::[0-9]+)?|([0-9A-Fa-f:.]+)"
+_LAST_ADDRESS = rf"(?:^|,) *(?:{_IPV4}|{_IPV6})$"
+"""One of its three groups is the address, without the brackets and port that some proxies add."""
 _UNKNOWN = "unknown"
 _FORWARDED = {"X-Forwarded-For": ["{http.vars.client_ip}"], "X-Forwarded-Proto": ["https"]}
 
@@ -52,7 +55,7 @@ class FrontProxy(Struct, frozen=True):
             "handler": "map",
             "source": "{http.request.header.X-Forwarded-For}",
             "destinations": ["{gitmesh_client}"],
-            "mappings": [{"input_regexp": _LAST_ADDRESS, "outputs": ["${1}"]}],
+            "mappings": [{"input_regexp": _LAST_ADDRESS, "outputs": ["${1}${2}${3}"]}],
             "defaults": [_UNKNOWN],
         }
         lacks_client = _respond(502, "the proxy must send the client's address in X-Forwarded-For")

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
@@ -84,7 +85,7 @@ def read_assignment(
         uses=tuple(settings.get("uses", ())),
         stopped=settings.get("stopped", False),
         connects=tuple(settings.get("connects", ())),
-        outbound=tuple(settings["outbound"]) if "outbound" in settings else None,
+        outbound=_read_outbound(settings.get("outbound", ANY_OUTBOUND)),
         auto_use=settings.get("auto-use", False),
         without=tuple(settings.get("without", ())),
         values=settings.get("values", {}),
@@ -99,6 +100,12 @@ def read_assignment(
         keys_from=settings.get("keys-from", {}),
         restore=decode(RestoreRequest, settings["restore"]) if "restore" in settings else None,
     )
+
+
+def _read_outbound(value: Json) -> tuple[str, ...] | None:
+    if value == ANY_OUTBOUND:
+        return None
+    return () if value == NO_OUTBOUND else tuple(value)
 
 
 def _read_source(entry: Mapping[str, Json]) -> SourceDatabase:

@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
-from msgspec import convert
-
 from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
@@ -23,7 +21,6 @@ from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Mesh, Module, Node, ValueLayers
 from gitmesh.core.model.mesh_registry import own_registries
-from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import (
     At,
     Code,
@@ -60,7 +57,9 @@ from gitmesh.repo.load.mesh_file import (
     backup_of,
     check_mesh_file,
     check_mesh_references,
+    domain_of,
     forge_of,
+    previews_of,
     notify_of,
     proxy_ranges_of,
     registries_of,
@@ -220,7 +219,8 @@ class _CommitLoader:
             name=settings.get("mesh", ""),
             id=settings.get("id", ""),
             at=At("mesh.yaml"),
-            domain=settings.get("domain"),
+            domain=domain_of(settings),
+            written_domain=settings.get("domain"),
             timezone=settings.get("timezone", "UTC"),
             origin=settings.get("origin", ""),
             mailbox=settings.get("mailbox", ""),
@@ -230,7 +230,7 @@ class _CommitLoader:
             choose=settings.get("choose", {}),
             registries=registries_of(settings) | own_registries(modules, assignments),
             backup=backup_of(settings),
-            previews=convert(settings.get("previews", {}), PreviewSettings),
+            previews=previews_of(settings),
             behind_proxy=proxy_ranges_of(settings),
             isolation=Isolation(settings.get("isolation", Isolation.REPORT)),
             request_log=settings.get(REQUEST_LOG, False),

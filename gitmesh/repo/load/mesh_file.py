@@ -12,12 +12,14 @@ import tzdata  # type: ignore[import-untyped]  # no stubs; only its path is used
 from msgspec import Struct, convert
 from msgspec.structs import replace
 
+from gitmesh.core.model.container_settings import normalise_size, size_in_bytes
+from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, range_problem
 from gitmesh.core.model.codec import decode
-from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
+from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, canonical_hostname, has_invalid_character
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import (
     Assignment,
@@ -45,6 +47,7 @@ SHIPPED_SEATS: Mapping[str, str | None] = {
 }
 """The built-in seats and their contracts. None means that the seat delivers no contract."""
 
+_PREVIEW_MEMORY = range(10 << 20, (10 << 40) + 1)
 _EXAMPLE = "ssh://git@git.example.org/hellas.git"
 _A_REMOTE = {"type": "string", "description": "A git remote, without a password.", "examples": [_EXAMPLE]}
 _REMOTE = re.compile(
@@ -102,6 +105,23 @@ def proxy_ranges_of(settings: Mapping[str, Json]) -> tuple[str, ...]:
     return tuple(str(ip_network(each)) for each in settings.get(BEHIND_PROXY, ()) if not range_problem(each))
 
 
+def previews_of(settings: Mapping[str, Json]) -> PreviewSettings:
+    """Return the settings for previews. An invalid `memory`, which is refused, gets the default."""
+    written = settings.get("previews", {})
+    memory = _preview_memory(written) or PreviewSettings().memory
+    return convert({**written, "memory": memory}, PreviewSettings)
+
+
+def _preview_memory(previews: Mapping[str, Json]) -> str | None:
+    size = str(normalise_size(previews.get("memory", PreviewSettings().memory))).lower()
+    is_size = re.fullmatch("[1-9][0-9]{0,14}[bkmgt]?", size)
+    return size if is_size and size_in_bytes(size) in _PREVIEW_MEMORY else None
+
+
+def domain_of(settings: Mapping[str, Json]) -> str | None:
+    return canonical_hostname(settings["domain"]) if "domain" in settings else None
+
+
 def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:
     """Return the notification targets by name. A single string is named `default`."""
     notify = settings.get("notify", {})
@@ -116,6 +136,9 @@ def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
         if problem := range_problem(each):
             at = At(FILE, (BEHIND_PROXY, index), value=True)
             yield _mesh_refusal(problem, at, "list only the addresses from which the proxy connects")
+    if _preview_memory(settings.get("previews", {})) is None:
+        at = At(FILE, ("previews", "memory"), value=True)
+        yield _mesh_refusal("expected a size from 10m to 10t", at, "write a size such as `512m` or `1.5g`")
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")
     if zone not in time_zones():
         yield _invalid_value_refusal("timezone", f"unknown time zone `{zone}`", suggest_time_zone(zone))

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Assignment, Json, Module, Requirement
-from gitmesh.core.model.preview import close_fix, preview_name, preview_number, preview_refusal
+from gitmesh.core.model.preview import close_fix, preview_host, preview_name, preview_number, preview_refusal
 from gitmesh.core.model.refusal import Fix, Refusal, drop_fix
 from gitmesh.core.model.route import FORWARD_AUTH
 
@@ -92,7 +92,8 @@ def _with_own_host_name(
     key = f"{route.name}.name"
     if isinstance(values.get(key), str):
         host = canonical_hostname(values[key])
-        label, _, parent = host.partition(".")
+        parent = host.partition(".")[2]
+        # Changing this rule would rename open previews. `gitmesh preview` writes a better name if needed.
         is_apex = host == domain or ("." not in parent and parent != domain)
-        values[key] = f"pr-{number}.{host}" if is_apex else f"{label}-pr-{number}.{parent}"
+        values[key] = preview_host(host, number, is_apex=is_apex)
     return values
