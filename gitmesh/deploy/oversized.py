@@ -63,9 +63,9 @@ def _input_files(mesh: Mesh, files: Mapping[str, bytes], document: str) -> dict[
         module, values = mesh.modules[assignment.module], mesh.values.get(assignment.source_module)
         definitions += [assignment.at, module.at, *([values.at] if values else [])]
         for each in file_entries(module):
-            if each.source in module.sources:
+            if each.source:
                 path = f"{dirname(mesh.dropped_in.get(each.at, each.at).file)}/{each.source}"
-                found[path] = len(module.sources[each.source]), each.at
+                found[path] = sum(len(module.sources[name]) for name in each.source_files.values()), each.at
     return found | {at.file: (len(files.get(at.file, b"")), at) for at in definitions}
 
 

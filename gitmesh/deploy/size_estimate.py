@@ -21,6 +21,8 @@ from gitmesh.core.resolve.resolver import Resolution
 
 _encode = Encoder(enc_hook=str).encode
 """MessagePack, because the model has keys that JSON lacks."""
+_PER_COPIED_FILE = 128
+"""Bytes for the keys, owner and mode of a file in a copied directory."""
 _PER_NODE = 500
 """Bytes for a node in a document that lists all nodes: its address, keys, account and digests."""
 _SHORT_VALUE = 100
@@ -77,8 +79,14 @@ def file_entries(module: Module) -> Iterator[FileContent]:
 
 
 def _source_size(module: Module) -> int:
-    """Return the bytes of the module's `from` files in base64."""
-    return sum(len(module.sources.get(each.source, b"")) for each in file_entries(module)) * 4 // 3
+    """Return the bytes of the module's `from` files in base64, with the entries of directories' files."""
+    size = 0
+    for entry in file_entries(module):
+        size += sum(len(module.sources.get(name, b"")) for name in entry.source_files.values()) * 4 // 3
+        # Each entry repeats the directory's path, which is the last key of its source location.
+        paths = (f"{entry.at.keys[-1]}/{each}" for each in entry.members)
+        size += sum(_ESCAPED * len(each.encode()) + _PER_COPIED_FILE for each in paths)
+    return size
 
 
 def _longest_values(resolution: Resolution) -> tuple[Mapping[str, Mapping[str, int]], Counter[str]]:

@@ -8,13 +8,13 @@ from pathlib import Path
 from msgspec import Struct
 from nacl.utils import random
 
-from gitmesh.core.contract.string_formats import FORMATS
-from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh import __version__, fsops
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.workspace.shipped import STARTER_MODULES
 from gitmesh.assets import asset
 from gitmesh.catalogue.bundled import module_path, stamped
+from gitmesh.core.contract.string_formats import FORMATS
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.model.wireguard import free_address, free_network

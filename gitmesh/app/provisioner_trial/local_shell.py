@@ -55,7 +55,8 @@ def _copy_files(module: Module, container: Container, folder: Path) -> dict[str,
             if file.format not in ("from", "text") or references(target) or references(file.text):
                 continue
             path = literal_value(target)
-            content = module.sources[file.source] if file.source else literal_value(file.text).encode()
-            root.write(path.lstrip("/"), content, int(file.mode or "0444", 8))
+            contents = {suffix: module.sources[name] for suffix, name in file.source_files.items()}
+            for suffix, content in (contents or {"": literal_value(file.text).encode()}).items():
+                root.write(path.strip("/") + suffix, content, int(file.mode or "0444", 8))
             copies[path] = f"{folder}{path}"
     return copies

@@ -26,6 +26,7 @@ from gitmesh.core.declare.relay_spec import ssh_relays
 from gitmesh.core.model.behind_proxy import EDGE_SEAT
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import ProviderKind
+from gitmesh.core.model.port_range import format_ports, port_count
 from gitmesh.core.model.transfer import Storage
 from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.bindings import Binding
@@ -268,8 +269,11 @@ def target_conflicts(removal: Removal, after: Checkout, data: list[MovingData]) 
         tests[problem] = f"test ! -e {shlex.quote(location)}"
     for binding in _host_bindings(after, targets, "port"):
         port, is_udp = binding.fields["port"], binding.requirement.asks.get("protocol") == "udp"
-        problem = f"{binding.consumer.id} needs port {port}; stop the program that uses it on {new}"
-        tests[problem] = f"ss -Hln{'u' if is_udp else 't'} sport {port} | grep -q ."
+        count = port_count(binding.requirement)
+        ports = format_ports(port, count)
+        problem = f"{binding.consumer.id} needs port {ports}; stop the program that uses it on {new}"
+        match = port if count == 1 else f"ge {port} and sport le {port + count - 1}"
+        tests[problem] = f"ss -Hln{'u' if is_udp else 't'} sport {match} | grep -q ."
     commands = {str(number): f"{test} && echo yes" for number, test in enumerate(tests.values())}
     answers = _query(removal, new, commands).values()
     yield from (problem for problem, answer in zip(tests, answers, strict=True) if answer)

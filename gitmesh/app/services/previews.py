@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 
-from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.app.edits.assignment_draft import AssignmentDraft
 from gitmesh.app.edits.close_previews import update_purge_requests
 from gitmesh.app.edits.save_edits import MeshEdit
@@ -14,6 +13,7 @@ from gitmesh.app.images.updates import look_up_images, parse_tag_reference, sele
 from gitmesh.app.nodes.site import Site
 from gitmesh.app.workspace.arguments import check_instance_name, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_overrides import application_image, image_owners
 from gitmesh.core.model.mesh import PRODUCTION, Assignment

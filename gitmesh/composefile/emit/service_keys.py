@@ -233,6 +233,17 @@ def _put_capabilities(builder: ModuleBuilder, service: str, value: ComposeValue,
     return _request_grants(builder, service, value, "cap_add", *(f"cap:{each}" for each in names))
 
 
+def _put_groups(builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    groups = list(value.map)
+    if schema_problem({"groups": groups}):
+        raise UnsupportedValueError("the list contains an invalid group")
+    since = KEY_RELEASES[KeyScope.CONTAINER]["groups"]
+    if not can_read(builder.analysis.release, since):
+        raise UnsupportedValueError(f"`groups` needs `gitmesh: '{since}'` in mesh.yaml")
+    container["groups"] = groups
+    return "`groups`"
+
+
 def _put_network_mode(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
     if value.text == "host":
         container["network"] = "host"
@@ -305,6 +316,7 @@ KEY_HANDLERS: Mapping[str, KeyHandler] = {
     "ulimits": _put_ulimits,
     "privileged": _put_privileged,
     "cap_add": _put_capabilities,
+    "group_add": _put_groups,
     "network_mode": _put_network_mode,
     "pid": _put_pid,
     "tmpfs": _put_tmpfs,
@@ -373,7 +385,6 @@ UNSUPPORTED_KEYS: Mapping[str, str] = {
     "external_links": "external links are not supported; add a requirement for the other service",
     "domainname": "a module cannot set a container's domain name",
     "mac_address": "the node assigns MAC addresses",
-    "group_add": "a module cannot add supplementary groups",
     "volumes_from": "a container cannot inherit volumes; mount the same requirement in both containers",
     "sysctls": "a module cannot set kernel parameters",
     "gpus": "GPU requests are not supported; require `{host: device}` and mount the device",

@@ -14,7 +14,12 @@ from gitmesh.composefile.common.value import (
     ComposeValue,
     Variables,
 )
-from gitmesh.composefile.read.interpolate import ExpansionLimitError, InterpolationError, substitute, without_stray_dollars
+from gitmesh.composefile.read.interpolate import (
+    ExpansionLimitError,
+    InterpolationError,
+    substitute,
+    without_stray_dollars,
+)
 from gitmesh.composefile.read.yaml import CONFLICT, OPEN_MERGE
 
 _LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")

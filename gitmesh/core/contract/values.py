@@ -13,7 +13,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
-from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.contract.patterns import MAX_MATCHED_LENGTH, compile_pattern, intersect_patterns
 from gitmesh.core.contract.schema_subset import (
     ANNOTATION_KEYWORDS,
@@ -24,6 +23,7 @@ from gitmesh.core.contract.schema_subset import (
     check_schema,
 )
 from gitmesh.core.contract.string_formats import FORMATS
+from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.mesh import Json, Schema
 

@@ -34,7 +34,9 @@ from gitmesh.core.model.mesh import (
     Mount,
     Tree,
 )
-from gitmesh.core.model.reference import Text
+from gitmesh.core.model.paths import normalise_path
+from gitmesh.core.model.port_range import port_count
+from gitmesh.core.model.reference import Text, with_placeholders
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, as_text
 
@@ -94,6 +96,7 @@ class ContainerSpecBuilder(Struct, frozen=True):
             hostname=None if container.hostname is None else self._fill_text(container.hostname),
             health=self._build_health(container.health),
             plain=container.plain,
+            copied_folders=tuple(sorted(_folder_path(path) for path, each in files.items() if each.members)),
         )
 
     def _fill_text(self, text: Text) -> FillableText:
@@ -122,6 +125,11 @@ class ContainerSpecBuilder(Struct, frozen=True):
 
     def _build_files(self, path: Text, content: FileContent, owner: str) -> dict[str, FileSpec]:
         """Return the specs of one `files` entry by path: one per consumer if the entry has `each`."""
+        if content.members:
+            return {
+                _folder_path(path) + suffix: self._build_file(replace(content, source=name), owner, None)
+                for suffix, name in content.source_files.items()
+            }
         if content.each is None:
             return {_require_literal_path(self._fill_text(path)): self._build_file(content, owner, None)}
         clients = self.clients.get((self.assignment.id, content.each), [])
@@ -194,6 +202,7 @@ class ContainerSpecBuilder(Struct, frozen=True):
             binding.fields["listens"],
             str(asks.get("protocol", "tcp")),
             reach,
+            count=port_count(binding.requirement),
         )
 
     def _build_health(self, health: Json) -> Json:
@@ -250,6 +259,10 @@ def _consumer_folder(path: Text) -> str:
     """Return the directory to mount for per-consumer files, or "" for a top-level one like `/etc`."""
     folder = str(path[0]).rpartition("/")[0]
     return folder if folder.count("/") > 1 else ""
+
+
+def _folder_path(path: Text) -> str:
+    return normalise_path(with_placeholders(path))
 
 
 def _require_literal_path(text: FillableText) -> str:

@@ -338,8 +338,9 @@ def _merge_job_mounts(
         host = hosts.get(job.container or "")
         if job.where == "in" and host is not None and (job.spec.files or job.spec.mounts):
             files, mounts = {**job.spec.files, **host.files}, {**job.spec.mounts, **host.mounts}
-            hosts[job.container or ""] = replace(host, files=files, mounts=mounts)
-            guests[name] = replace(job, spec=replace(job.spec, files={}, mounts={}))
+            folders = tuple(sorted({*job.spec.copied_folders, *host.copied_folders}))
+            hosts[job.container or ""] = replace(host, files=files, mounts=mounts, copied_folders=folders)
+            guests[name] = replace(job, spec=replace(job.spec, files={}, mounts={}, copied_folders=()))
     return hosts, guests
 
 

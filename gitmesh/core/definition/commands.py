@@ -28,7 +28,8 @@ def command_flaws(module: Module) -> Iterator[Flaw]:
         yield from _unsplit_command_flaws(module, container)
         for part in container_parts(container):
             for path, content in part.of.files.items():
-                yield from _crlf_flaws(module, content.source, with_placeholders(path))
+                for suffix, source in content.source_files.items():
+                    yield from _crlf_flaws(module, source, with_placeholders(path) + suffix)
 
 
 def _command_line(container: Container) -> list[str]:

@@ -8,7 +8,7 @@ from functools import partial
 
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.definition.checker import ModuleChecker, module_refusal, suggest
-from gitmesh.core.definition.files import check_files, mount_targets
+from gitmesh.core.definition.files import check_copied_folders, check_files, mount_targets
 from gitmesh.core.definition.variables import (
     EnvironmentPart,
     check_variables,
@@ -79,6 +79,7 @@ def _check_container(checker: ModuleChecker, container: Container, name: str, in
         _check_mounts_and_ports(checker, name, when, partial(place, "when", used), used)
     _check_paths(checker, container, name, inside)
     check_files(checker, container, name)
+    check_copied_folders(checker, container, name, inside)
     check_variables(checker, container, name)
 
 

@@ -8,11 +8,14 @@ from gitmesh.core.definition.checker import ModuleChecker, suggest
 from gitmesh.core.definition.variables import EnvironmentPart, container_parts
 from gitmesh.core.model.file_formats import UnwritableError, render
 from gitmesh.core.model.mesh import Container, FileContent, Json, ProviderKind, Tree
-from gitmesh.core.model.paths import is_at_or_below
-from gitmesh.core.model.reference import Ref, Text, with_placeholders
+from gitmesh.core.model.paths import is_at_or_below, normalise_path
+from gitmesh.core.model.reference import Ref, Text, references, with_placeholders
 from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
 
 _STRUCTURED = ("ini", "env", "properties", "yaml", "json", "toml")
+MAX_FOLDER_FILES = 1000
+"""The most files in a copied directory. Every apply compares each of them."""
+_RESERVED_PATHS = ("/etc/hosts", "/run/secrets", "/dev", "/proc", "/sys")
 _SAMPLE_VALUES: Mapping[str, Json] = {"integer": 1, "boolean": True, "array": ["x"], "object": {}}
 """Placeholders for unresolved references, by type."""
 
@@ -28,6 +31,34 @@ def check_files(checker: ModuleChecker, container: Container, name: str) -> None
             _check_each(checker, name, path, content)
             if content.merge:
                 _check_merge(checker, name, container, path, content)
+
+
+def check_copied_folders(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
+    """Refuse invalid directories under `files`. A job shares the paths of the container it runs `inside`."""
+    sharing = (container,) if inside is container else (container, inside)
+    parts = [part for each in sharing for part in container_parts(each)]
+    files = [(path, content) for part in parts for path, content in part.of.files.items()]
+    mounted = [path for part in parts for path in part.of.mounts]
+    mounted += [path for each in sharing for path in each.plain.get("tmpfs", {})]
+    for path, content in files:
+        if not content.members:
+            continue
+        folder = normalise_path(with_placeholders(path))
+        others = [with_placeholders(each) for each, _ in files if each != path]
+        occupied = (normalise_path(each) for each in (*others, *mounted, *_RESERVED_PATHS))
+        if any(references(path)):
+            message, fix = "a directory's path cannot contain references", "write a literal path"
+        elif len(content.members) > MAX_FOLDER_FILES:
+            message = (
+                f"`{content.source}` has {len(content.members):,} files; the limit is {MAX_FOLDER_FILES:,}"
+            )
+            fix = "build the files into an image"
+        elif below := next((each for each in occupied if is_at_or_below(each, folder)), None):
+            message = f"`{below}` cannot be created inside the read-only directory `{folder}`"
+            fix = "use separate paths, or list the directory's files individually"
+        else:
+            continue
+        checker.refuse(Code.SCHEMA, name, message, content.at, fix)
 
 
 def _check_merge(

@@ -9,6 +9,7 @@ from msgspec import Struct
 from gitmesh.core.definition.checker import ModuleChecker
 from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.mesh import Container, Module
+from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
 
 _HOSTS = "/etc/hosts"
@@ -99,6 +100,9 @@ def _port_obstacles(module: Module, container: Container) -> Iterator[UpdateObst
         if port and port.asks.get("protocol", "tcp") != "tcp":
             cause = f"the port `{name}` uses UDP, which has no connections to drain"
             yield UpdateObstacle(port.at.child("protocol"), cause, f"publish `{name}` from another container")
+        elif port and port_count(port) > 1:
+            cause = f"the port `{name}` is a range, which cannot be switched to the new copy"
+            yield UpdateObstacle(port.at, cause, f"publish `{name}` from another container")
     for provision in module.provides.values():
         provisioner = provision.provisioner
         if provisioner is None:

@@ -16,6 +16,8 @@ from gitmesh.core.model.backup import BackupSpec
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.isolation import Destination, Isolation, NodeExposure
 from gitmesh.core.model.mesh import Json, Schema
+from gitmesh.core.model.paths import innermost_folder
+from gitmesh.core.model.port_range import format_ports
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
 from gitmesh.core.model.relay import RelaySpec
 from gitmesh.core.model.remotes import RemotesSpec
@@ -150,6 +152,20 @@ class PublishSpec(Struct, frozen=True):
     listens: int
     protocol: str
     reach: str
+    count: int = 1
+    """The length of a range, whose first ports are `port` and `listens`."""
+
+    @property
+    def node_ports(self) -> range:
+        return range(self.port, self.port + self.count)
+
+    @property
+    def port_text(self) -> str:
+        return format_ports(self.port, self.count)
+
+    @property
+    def listens_text(self) -> str:
+        return format_ports(self.listens, self.count)
 
 
 START_FIRST = "start-first"
@@ -184,6 +200,8 @@ class ContainerSpec(Struct, frozen=True):
     hostname: FillableText | None = None
     health: Json = None
     plain: Mapping[str, Json] = field(default_factory=dict)
+    copied_folders: tuple[str, ...] = ()
+    """Directories from the module, mounted whole. `files` has their content, which is never secret."""
 
     @property
     def in_host_network(self) -> bool:
@@ -208,6 +226,11 @@ class ContainerSpec(Struct, frozen=True):
 def in_consumer_folder(container: ContainerSpec, path: str) -> bool:
     """Return whether the file at `path` is in one of the container's per-consumer `folders`."""
     return path.rpartition("/")[0] in container.folders
+
+
+def copied_folder_of(container: ContainerSpec, path: str) -> str | None:
+    """Return the one of the container's `copied_folders` that contains the file at `path`, or None."""
+    return innermost_folder(path, container.copied_folders)
 
 
 def registry_of(image: str) -> str:

@@ -179,6 +179,14 @@ class FileContent(Struct, frozen=True):
     each: str | None = None
     merge: bool = False
     """Whether a `when` section adds `tree` to the container's file instead of replacing that file."""
+    members: tuple[str, ...] = ()
+    """If `source` is a directory, the paths of its files below it."""
+
+    @property
+    def source_files(self) -> dict[str, str]:
+        """Return the keys in `Module.sources` of the copied files, by their suffix to the container path."""
+        suffixes = [f"/{each}" for each in self.members] or [""]
+        return {each: self.source + each for each in suffixes} if self.source else {}
 
 
 class Mount(Struct, frozen=True):
@@ -218,7 +226,7 @@ class Container(Struct, frozen=True):
     """A container as defined in its module, with `like` already merged.
 
     `plain` holds the keys that allow no references and are passed on unchanged: user, after, shm, tmpfs,
-    stop, limits, reload, rollback, network, pid, capabilities, keep-capabilities and privileged.
+    stop, limits, reload, rollback, network, pid, capabilities, keep-capabilities, groups and privileged.
     """
 
     name: str

@@ -26,6 +26,7 @@ from gitmesh.core.model.declaration import (
     SecretHole,
     SecretSpec,
     container_holes,
+    copied_folder_of,
     file_holes,
     in_consumer_folder,
     without_drain,
@@ -118,9 +119,9 @@ def container_fingerprint(
     frame |= {
         f"{FILE_PART}{path}": _json_digest([each.owner, each.mode])
         for path, each in spec.files.items()
-        if not in_consumer_folder(spec, path)
+        if not (in_consumer_folder(spec, path) or copied_folder_of(spec, path))
     }
-    content = {f"{CONTENT_PART}{path}": _json_digest(codec.encode(each)) for path, each in spec.files.items()}
+    content = {f"{CONTENT_PART}{path}": _json_digest(each) for path, each in _file_contents(spec).items()}
     taken = (each for each in spec.files.values() if not has_only_applied_secrets(each, secrets))
     inside = [hole for each in taken for hole in file_holes(each)]
     if spec.plain.get("reload", {}).get("only") == "consumers":
@@ -130,6 +131,17 @@ def container_fingerprint(
         frame | _hole_version_digests(container_holes(bare), version),
         content | _hole_version_digests(inside, version),
     )
+
+
+def _file_contents(spec: ContainerSpec) -> dict[str, Json]:
+    """Return the encoded files by path. A copied directory is one entry, so that it is reported once."""
+    contents: dict[str, Json] = {}
+    for path, file in spec.files.items():
+        if folder := copied_folder_of(spec, path):
+            contents.setdefault(folder, {})[path] = codec.encode(file)
+        else:
+            contents[path] = codec.encode(file)
+    return contents
 
 
 def has_only_applied_secrets(file: FileSpec, secrets: Mapping[str, SecretSpec]) -> bool:

@@ -70,8 +70,8 @@ def _container_facts(part: str, container: ContainerSpec) -> Iterator[Fact]:
         if words:
             yield Fact("commands", part, key, format_command(words))
     for each in container.publish:
-        address = f"{each.address}:{each.port} ({each.reach})"
-        yield Fact("ports", part, f"port {each.listens}/{each.protocol}", address, is_text=False)
+        address = f"{each.address}:{each.port_text} ({each.reach})"
+        yield Fact("ports", part, f"port {each.listens_text}/{each.protocol}", address, is_text=False)
     for at, mount in container.mounts.items():
         source = f"{mount.kind} {mount.location}{' read-only' if mount.read_only else ''}"
         yield Fact("mounts", part, f"mount {at}", source, is_text=False)

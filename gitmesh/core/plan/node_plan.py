@@ -423,7 +423,7 @@ def _format_reach(spec: PublishSpec) -> str:
 
 
 def _format_port(spec: PublishSpec) -> str:
-    return f"{spec.port}/{spec.protocol}"
+    return f"{spec.port_text}/{spec.protocol}"
 
 
 def _container_steps(

@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 from gitmesh.core.model.isolation import NO_OUTBOUND, Destination, Isolation
 from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.port_range import format_ports
+
+_MAX_LISTED_PORTS = 8
+"""A service's separate ports are often allocated consecutively, and stay separate steps."""
+
+
+class _Path(NamedTuple):
+    owner: str
+    protocol: str
+    why: tuple[str, ...]
+    port: int
 
 
 def path_steps(old: Declaration, new: Declaration, id_: str) -> Iterator[Step]:
@@ -18,8 +30,8 @@ def path_steps(old: Declaration, new: Declaration, id_: str) -> Iterator[Step]:
         return
     previous, current = (set(_paths(each, id_, new)) for each in (before, after))
     mode = ("not enforced",) if new.isolation is Isolation.REPORT else ()
-    yield from (Step(Verb.OPEN_PATH, path, why) for path, why in sorted(current - previous))
-    yield from (Step(Verb.CLOSE_PATH, path, (*why, *mode)) for path, why in sorted(previous - current))
+    yield from (Step(Verb.OPEN_PATH, path, why) for path, why in _describe(current - previous))
+    yield from (Step(Verb.CLOSE_PATH, path, (*why, *mode)) for path, why in _describe(previous - current))
     if id_ in new.assignments and before.outbound != after.outbound:
         yield Step(Verb.CHANGE_OUTBOUND, _outbound(after), (f"was {_outbound(before)}", *mode))
 
@@ -36,7 +48,7 @@ def without_paths(declaration: Declaration) -> Declaration:
     return replace(declaration, assignments=assignments)
 
 
-def _paths(spec: AssignmentSpec, id_: str, new: Declaration) -> Iterator[tuple[str, tuple[str, ...]]]:
+def _paths(spec: AssignmentSpec, id_: str, new: Declaration) -> Iterator[_Path]:
     """Yield each destination outside the assignment with its reason, using the nodes' `new` names.
 
     A provider's paths are compared per consumer, because a plan omits the consumers on unaffected nodes.
@@ -49,7 +61,21 @@ def _paths(spec: AssignmentSpec, id_: str, new: Declaration) -> Iterator[tuple[s
             node = new.renamed.get(each.node, each.node)
             owner = f"{each.module}@{node}" if each.module else f"node:{node}"
             if owner != id_:
-                yield f"{owner}:{each.port}/{each.protocol}", why
+                yield _Path(owner, each.protocol, why, each.port)
+
+
+def _describe(paths: set[_Path]) -> list[tuple[str, tuple[str, ...]]]:
+    """Return the text and reason of each path. A long run of ports, as of a range, is one entry."""
+    described = []
+    for first in (each for each in paths if each._replace(port=each.port - 1) not in paths):
+        count = 1
+        while first._replace(port=first.port + count) in paths:
+            count += 1
+        ports = [format_ports(first.port + offset, 1) for offset in range(count)]
+        if count > _MAX_LISTED_PORTS:
+            ports = [format_ports(first.port, count)]
+        described += [(f"{first.owner}:{each}/{first.protocol}", first.why) for each in ports]
+    return sorted(described)
 
 
 def _outbound(spec: AssignmentSpec) -> str:

@@ -89,7 +89,7 @@ def _container_privileges(id_: str, container: ContainerSpec) -> Iterator[PlanRi
             )
     for each in container.publish:
         if each.reach == "public":
-            yield PlanRisk(RiskKind.PUBLIC_PORT, id_, f"{each.port}/{each.protocol}")
+            yield PlanRisk(RiskKind.PUBLIC_PORT, id_, f"{each.port_text}/{each.protocol}")
 
 
 def _permissions(id_: str, side: ServiceSide) -> Iterator[PlanRisk]:

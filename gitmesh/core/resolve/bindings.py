@@ -10,10 +10,10 @@ from functools import lru_cache
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.container_settings import value_layers
+from gitmesh.core.model.edge_certificate import EDGE_CERTIFICATE
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import dns_label, identity_of, logins
 from gitmesh.core.model.mesh import (

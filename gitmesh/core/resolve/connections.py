@@ -7,8 +7,16 @@ from collections.abc import Iterator
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.address_range import address_range_problem
 from gitmesh.core.model.format_keys import KeyScope
-from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND, Destination, Isolation, ServiceTarget, parse_target
+from gitmesh.core.model.isolation import (
+    ANY_OUTBOUND,
+    NO_OUTBOUND,
+    Destination,
+    Isolation,
+    ServiceTarget,
+    parse_target,
+)
 from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind
+from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader
@@ -27,7 +35,8 @@ def port_destinations(port: Binding) -> set[Destination]:
     if asks.get("reach") == "local":
         return set()
     protocols = str(asks.get("protocol", "tcp")).split("+")
-    return {Destination(owner.node, port.fields["port"], each, owner.module) for each in protocols}
+    numbers = range(port.fields["port"], port.fields["port"] + port_count(port.requirement))
+    return {Destination(owner.node, number, each, owner.module) for each in protocols for number in numbers}
 
 
 def extra_destinations(reader: FieldReader) -> dict[str, set[Destination]]:

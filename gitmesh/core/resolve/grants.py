@@ -8,6 +8,7 @@ from ipaddress import ip_address, ip_network
 from gitmesh.core.definition.checker import address_fix, place_fix
 from gitmesh.core.model.format_versions import is_strict
 from gitmesh.core.model.mesh import Assignment, Container, Job, Mesh, Module, ProviderKind
+from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace
 from gitmesh.core.model.system_folders import CLEARED_FOLDERS, GITMESH_FOLDERS, is_system_folder
 from gitmesh.core.resolve.bindings import Binding
@@ -231,7 +232,8 @@ def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:
     for id_, each in sorted(mesh.assignments.items()):
         for name, port in mesh.modules[each.module].requires.items():
             is_public = port.asks.get("reach") == "public" and (not port.optional or each.opts_into(name))
-            if is_public and each.place.get(name, port.asks.get("number")) == _DNS_PORT:
+            first = each.place.get(name, port.asks.get("number"))
+            if is_public and isinstance(first, int) and first <= _DNS_PORT < first + port_count(port):
                 yield Refusal(
                     Code.PORT_HELD,
                     f"{id_}.{name}",

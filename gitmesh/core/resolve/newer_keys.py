@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gitmesh.core.definition.provides import edge_api_locations
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.format_keys import KEY_RELEASES, KeyGate, KeyScope
 from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.image_check import CHECK_IMAGES
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import LOST_ORPHANS, PRODUCTION, Module, ProviderKind
+from gitmesh.core.model.port_range import COUNT
 from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.core.model.request_log import REQUEST_LOG
@@ -84,6 +86,7 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
         yield from _check_directories(gate, mesh.modules[name])
         yield from _check_containers(gate, mesh.modules[name])
         yield from _check_maintained(gate, mesh.modules[name])
+        yield from _check_ranges_and_folders(gate, mesh.modules[name])
 
 
 def _check_directories(gate: KeyGate, module: Module) -> Iterator[Refusal]:
@@ -96,6 +99,18 @@ def _check_directories(gate: KeyGate, module: Module) -> Iterator[Refusal]:
     for at in edge_api_locations(module, "directory"):
         use = "the adapter `edge` uses a socket in a directory"
         yield from gate.check(KeyScope.ADAPTER, "at", f"module {module.name}", use, at)
+
+
+def _check_ranges_and_folders(gate: KeyGate, module: Module) -> Iterator[Refusal]:
+    for name, each in module.requires.items():
+        if each.kind is ProviderKind.HOST and COUNT in each.asks:
+            use = f"`{name}` is a port range"
+            yield from gate.check(KeyScope.REQUIREMENT, "number", f"{module.name}.{name}", use, each.at)
+    parts = (part.of for container in module.runs for part in container_parts(container))
+    folders = {each.at: each.source for part in parts for each in part.files.values() if each.members}
+    for at, source in folders.items():
+        use = f"`{source}` is a directory"
+        yield from gate.check(KeyScope.CONTAINER, "files.from", f"module {module.name}", use, at)
 
 
 def _check_maintained(gate: KeyGate, module: Module) -> Iterator[Refusal]:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from itertools import product
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import place_fix
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.isolation import MAX_PORT
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Node, Requirement
+from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Put, Refusal, RelatedPlace
 
@@ -143,11 +146,17 @@ def _claim_port(
     refusals: list[Refusal],
 ) -> None:
     """Record port `number` for the request in `taken` and `given`, or add a refusal if it is in use."""
-    for protocol in each.protocols():
-        others = taken.setdefault((number, protocol), [])
+    ports = range(number, number + port_count(each.requirement))
+    if ports[-1] > MAX_PORT:
+        message = f"the range would end at port {ports[-1]}, above {MAX_PORT}"
+        fix = place_fix(each.assignment, each.requirement, "choose a lower first port")
+        refusals.append(Refusal(Code.PLACE_BAD, ".".join(each.key), message, each.at, answers=(fix,)))
+        return
+    for port, protocol in product(ports, each.protocols()):
+        others = taken.setdefault((port, protocol), [])
         other = next((other for other in others if each.shares_address(other)), None)
         if other is not None and other is not each:
-            refusals.append(_port_held_refusal(each, number, other))
+            refusals.append(_port_held_refusal(each, port, other))
             return
         others.append(each)
     given[each.key] = number

@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 
 from msgspec import Struct, field
@@ -231,14 +231,16 @@ def remove_obstacles(
     """
     obsolete = before.files.keys() - items.keys()
     folders = {above for path in items for above in _parent_folders(path)} if obsolete else set()
+    copied = {item.mounted_in for item in items.values()}
     for path in sorted(obsolete):
         is_mounted = f"{path.rpartition('/')[0]}/{KEEP_FILE}" in items
+        is_mounted |= not copied.isdisjoint(_parent_folders(path))
         if is_mounted or path in folders or not items.keys().isdisjoint(_parent_folders(path)):
             placement.cleared.add(path)
             with suppress(NotADirectoryError):  # a killed run already wrote the replacement
                 found = root.stat(path)
                 if found is None or not stat.S_ISDIR(found.st_mode):
-                    prune(root, {path: before.files[path]}, placement)
+                    prune(root, {path: before.files[path]}, placement, keep=copied)
 
 
 def _parent_folders(path: str) -> Iterator[str]:
@@ -324,22 +326,24 @@ def _chown_failed_before(root: RootDir, before: AppliedAssignment, path: str) ->
     return root.shown(path) in before.unset
 
 
-def prune(root: RootDir, obsolete: Mapping[str, str], placement: Placement) -> None:
-    """Remove obsolete generated files and any folders that become empty (G12)."""
+def prune(
+    root: RootDir, obsolete: Mapping[str, str], placement: Placement, keep: Container[str | None] = ()
+) -> None:
+    """Remove obsolete generated files and any folders that become empty (G12), except those in `keep`."""
     for path, mark in sorted(obsolete.items()):
         shown = root.shown(path)
         try:
             if root.remove(path):
                 placement.removed.append(shown)
-            _remove_empty_parents(root, path)
+            _remove_empty_parents(root, path, keep)
         except (OSError, PathEscapeError) as error:
             placement.failed[shown] = f"cannot be removed: {error_reason(error)}"
             placement.files[path] = mark
 
 
-def _remove_empty_parents(root: RootDir, path: str) -> None:
+def _remove_empty_parents(root: RootDir, path: str, keep: Container[str | None]) -> None:
     folder = path.rpartition("/")[0]
-    while folder not in (FILES, SECRETS) and folder.startswith((f"{FILES}/", f"{SECRETS}/")):
+    while folder not in keep and folder.startswith((f"{FILES}/", f"{SECRETS}/")):
         if not root.remove_directory(folder) and root.exists(folder):
             return
         folder = folder.rpartition("/")[0]

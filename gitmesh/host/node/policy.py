@@ -78,8 +78,9 @@ class Policy(Struct, frozen=True):
         for capability in _requested_capabilities(container.plain):
             yield from self._capability_violations(capability)
         for publish in container.publish:
-            if self.ports is not None and not self.ports[0] <= publish.port <= self.ports[1]:
-                yield f"the port {publish.port} is not allowed on this node"
+            last = publish.port + max(publish.count, 1) - 1
+            if self.ports is not None and (publish.port < self.ports[0] or last > self.ports[1]):
+                yield f"the port {publish.port_text} is not allowed on this node"
 
     def _path_violations(self, location: str) -> Iterator[str]:
         if self.roots is not None and not any(_is_below(location, root) for root in self.roots):

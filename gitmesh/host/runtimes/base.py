@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Protocol
 
 from gitmesh.core.model.condition import Condition
-from gitmesh.core.model.declaration import in_consumer_folder
+from gitmesh.core.model.declaration import copied_folder_of, in_consumer_folder
 from gitmesh.core.model.health import Health
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
@@ -42,6 +42,8 @@ class RuntimeFile(PartialStruct, frozen=True):
     mark: str
     applied: bool = False
     """Whether a change takes effect without a restart (D6)."""
+    mounted_in: str | None = None
+    """The root-relative path of the copied directory that contains the file."""
 
 
 def text_file(text: str, unit: str, mode: int = 0o644, applied: bool = False) -> RuntimeFile:
@@ -215,6 +217,11 @@ def folder_path(assignment: str, unit: str, folder: str) -> str:
     return f"{SECRETS}/{assignment}/{unit}/{folder.lstrip('/')}"
 
 
+def copied_folder_path(assignment: str, unit: str, folder: str) -> str:
+    """Return the root-relative host path of a directory that is copied from the module."""
+    return f"{FILES}/{assignment}/{unit}/{folder.lstrip('/')}"
+
+
 def env_file_path(assignment: str, unit: str) -> str:
     """Return the root-relative path of a container's env-file."""
     return f"{SECRETS}/{assignment}/{unit}.env-file"
@@ -234,6 +241,7 @@ def container_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
     for unit, container in units.items():
         for path, file in container.files.items():
             target = file_path(filled.id, unit, container, path)
+            copied = copied_folder_of(container.spec, path)
             items[target] = RuntimeFile(
                 content=file.blob(),
                 mode=file.mode,
@@ -241,6 +249,7 @@ def container_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
                 unit=unit,
                 mark=file.mark,
                 applied=file.applied,
+                mounted_in=copied and copied_folder_path(filled.id, unit, copied),
             )
         for folder in container.spec.folders:
             keep_file = f"{folder_path(filled.id, unit, folder)}/{KEEP_FILE}"

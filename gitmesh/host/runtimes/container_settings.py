@@ -38,7 +38,10 @@ def _describe_container(assignment: str, unit: str, container: FilledContainer) 
             path: each.location + " (read-only)" * each.read_only
             for path, each in sorted(spec.mounts.items())
         },
-        "ports": {f"{each.listens}/{each.protocol}": f"{each.address}:{each.port}" for each in spec.publish},
+        "ports": {
+            f"{each.listens_text}/{each.protocol}": f"{each.address}:{each.port_text}"
+            for each in spec.publish
+        },
         "health": spec.health,
         "options": dict(spec.plain),
     }

@@ -328,7 +328,7 @@ def _resources_used_by(filled: FilledAssignment, container: str, foreign: Runnin
     yield from _directories_written_by(filled, foreign)
     for port in filled.containers[container].spec.publish:
         if any(_ports_overlap(port, *each) for each in _published_ports(foreign)):
-            yield f"port {port.port}"
+            yield f"port {port.port_text}"
 
 
 def _published_ports(foreign: RunningContainer) -> Iterator[tuple[int, str, str]]:
@@ -339,7 +339,7 @@ def _published_ports(foreign: RunningContainer) -> Iterator[tuple[int, str, str]
 
 
 def _ports_overlap(port: PublishSpec, number: int, protocol: str, address: str) -> bool:
-    same = port.port == number and protocol in port.protocol.split("+")
+    same = number in port.node_ports and protocol in port.protocol.split("+")
     return same and (not address or port.reach == "public" or address == port.address)
 
 

@@ -13,6 +13,7 @@ from gitmesh.core.model.declaration import (
     ContainerSpec,
     MountSpec,
     PublishSpec,
+    copied_folder_of,
     in_consumer_folder,
     qualify_image,
 )
@@ -20,7 +21,7 @@ from gitmesh.core.model.health import CommandCheck, health_check_of, health_inte
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import seconds
 from gitmesh.host.fill.result import FilledContainer
-from gitmesh.host.runtimes.base import env_file_path, file_path, folder_path, hosts_path
+from gitmesh.host.runtimes.base import copied_folder_path, env_file_path, file_path, folder_path, hosts_path
 
 VOLUME_PREFIX = "volume:"
 """The prefix of a mount location that refers to a volume."""
@@ -101,6 +102,8 @@ def _file_options(assignment: str, unit: str, container: FilledContainer) -> Ite
         yield _bind_option(f"/{hosts_path(assignment, unit)}", "/etc/hosts", read_only=True)
     for folder in container.spec.folders:
         yield _bind_option(f"/{folder_path(assignment, unit, folder)}", folder, read_only=True)
+    for folder in container.spec.copied_folders:
+        yield _bind_option(f"/{copied_folder_path(assignment, unit, folder)}", folder, read_only=True)
     for path in single_files(container):
         file = container.files[path]
         name, value = _bind_option(f"/{file_path(assignment, unit, container, path)}", path, read_only=True)
@@ -115,7 +118,8 @@ def has_mesh_hosts(container: FilledContainer) -> bool:
 
 def single_files(container: FilledContainer) -> list[str]:
     """Return the container paths of the files that are mounted individually."""
-    return sorted(path for path in container.files if not in_consumer_folder(container.spec, path))
+    own = (path for path in container.files if not in_consumer_folder(container.spec, path))
+    return sorted(path for path in own if not copied_folder_of(container.spec, path))
 
 
 def _mount_option(path: str, mount: MountSpec, volume: Callable[[str], str]) -> tuple[str, str]:
@@ -151,9 +155,9 @@ def _health_options(spec: ContainerSpec) -> Iterator[tuple[str, str]]:
 def _publish_options(port: PublishSpec) -> Iterator[tuple[str, str]]:
     address = f"[{port.address}]" if ":" in port.address else port.address
     # podman would take `[::]` to mean IPv6 only.
-    outside = port.port if port.address == DUAL_STACK else f"{address}:{port.port}"
+    outside = port.port_text if port.address == DUAL_STACK else f"{address}:{port.port_text}"
     for protocol in port.protocol.split("+"):
-        yield "publish", f"{outside}:{port.listens}/{protocol}"
+        yield "publish", f"{outside}:{port.listens_text}/{protocol}"
 
 
 def _passthrough_options(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
@@ -179,6 +183,8 @@ def _passthrough_options(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]
         yield "stop-timeout", str(seconds(stop["within"]))
     if plain.get("pid") == "host":
         yield "pid", "host"
+    for group in plain.get("groups", ()):
+        yield "group-add", str(group)
     for capability in plain.get("capabilities", ()):
         yield "cap-add", capability
     if dropped := _dropped_capabilities(plain):

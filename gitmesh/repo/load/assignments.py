@@ -9,13 +9,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND
 from gitmesh.core.data.requirements import stateful_requirements
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
 from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.codec import decode
 from gitmesh.core.model.connection_limit import limit_settings
 from gitmesh.core.model.container_settings import setting_key
+from gitmesh.core.model.isolation import ANY_OUTBOUND, NO_OUTBOUND
 from gitmesh.core.model.mesh import (
     PRODUCTION,
     Assignment,

@@ -12,13 +12,12 @@ import tzdata  # type: ignore[import-untyped]  # no stubs; only its path is used
 from msgspec import Struct, convert
 from msgspec.structs import replace
 
-from gitmesh.core.model.container_settings import normalise_size, size_in_bytes
-from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.backup import CREDENTIAL, BackupSettings
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, range_problem
 from gitmesh.core.model.codec import decode
+from gitmesh.core.model.container_settings import normalise_size, size_in_bytes
 from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, canonical_hostname, has_invalid_character
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import (
@@ -31,6 +30,7 @@ from gitmesh.core.model.mesh import (
     Registry,
     RolloutPolicy,
 )
+from gitmesh.core.model.preview import PreviewSettings
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, as_fixes, drop_fix, fill_fix
 from gitmesh.core.model.schedule import EVENTS, schedule_problem, zone_of
 from gitmesh.core.model.wording import closest_match

@@ -34,6 +34,7 @@ from gitmesh.core.model.schedule import zone_of
 from gitmesh.repo.load.http_shorthand import expand_http, requirement_at
 from gitmesh.repo.load.like import merge_like
 from gitmesh.repo.load.mesh_file import suggest_time_zone, time_zones
+from gitmesh.repo.load.port_ranges import read_port_ranges
 
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age", "backup-live")
@@ -52,8 +53,8 @@ def read_module(
     `value` must match `schemas/module.json`. `extra_files` holds the module's files by relative path.
     """
     reading = _ModuleParser(At(file), value, extra_files)
-    module = reading.module()
-    return replace(module, texts=tuple(module_texts(module))), reading.refusals
+    module, invalid_ranges = read_port_ranges(reading.module())
+    return replace(module, texts=tuple(module_texts(module))), [*reading.refusals, *invalid_ranges]
 
 
 class _ModuleParser:
@@ -340,9 +341,18 @@ class _ModuleParser:
         if kind == "text":
             return replace(content, text=self.text(given, here))
         if kind == "from":
+            folder = given.rstrip("/")
+            if members := self._include_source_folder(folder):
+                return replace(content, source=folder, members=members)
             self._include_source_file(given, here)
             return replace(content, source=given)
         return replace(content, tree=self.tree(given, here))
+
+    def _include_source_folder(self, name: str) -> tuple[str, ...]:
+        """Add the files below the module's directory `name` to `sources`, and return their paths in it."""
+        found = {path: blob for path, blob in self.beside.items() if path.startswith(f"{name}/")}
+        self.sources |= found
+        return tuple(sorted(path.removeprefix(f"{name}/") for path in found))
 
     def _include_source_file(self, name: str, at: At) -> None:
         """Add the module's file `name` to `sources`, or record a refusal if it does not exist."""

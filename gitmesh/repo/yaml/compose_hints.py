@@ -10,6 +10,7 @@ from gitmesh.core.model.wording import split_command_hint
 
 COMPOSE: Mapping[str, str] = {
     "build": "build the image elsewhere, then set `image: registry/name:tag@sha256:…`",
+    "group_add": "write `groups`",
     "cap_add": "write `capabilities`, and grant each one in the assignment",
     "cap_drop": "write `keep-capabilities: []` to drop all, or list those to keep",
     "container_name": "remove the key: a container is named after its key under `containers`",

@@ -251,6 +251,7 @@ module:
   '{containers,jobs}.*.workdir': /srv
   '{containers,jobs}.*.reads-as': '6:6'
   '{containers,jobs}.*.keep-capabilities': [CHOWN]
+  containers.*.groups: [video]
   '{containers,jobs}.*.after': [helper]
   '{containers,jobs}.*.env': {to: {MODE: quiet}, shows: quiet}
   '{containers,jobs}.*.env-file': {to: {reason: It reads no files., env: {KEY: '${key:value}'}}, shows: app@athens.key}

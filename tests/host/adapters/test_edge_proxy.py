@@ -147,6 +147,19 @@ def test_only_the_last_forwarded_address_counts(site: Proxied) -> None:
     assert site.visit(two_lines, port="caddy", source=PROXY)[0] == 403
 
 
+def test_port_in_the_forwarded_address_is_dropped(site: Proxied) -> None:
+    site.publish(allow=[CLIENT, "2001:db8::/32"])
+    expected = {
+        f"{STRANGER}, {CLIENT}:43462": CLIENT,
+        f"[::ffff:{CLIENT}]:43462": CLIENT,
+        "[2001:db8::5]:43462": "2001:db8::5",
+        "[2001:db8::5]": "2001:db8::5",
+        "2001:db8::5:443": "2001:db8::5:443",
+    }
+    seen = {each: site.visit({XFF: each}, port="caddy", source=PROXY)[1][XFF] for each in expected}
+    assert seen == expected
+
+
 def test_sign_in_server_sees_the_client_and_https(site: Proxied) -> None:
     site.publish(sign_in=True)
     status, seen, _ = site.visit({})

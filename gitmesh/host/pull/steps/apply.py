@@ -180,7 +180,8 @@ def _before_handover(
 
 
 def _published_ports(spec: AssignmentSpec) -> set[int]:
-    return {each.port for container in spec.containers.values() for each in container.publish}
+    published = (each for container in spec.containers.values() for each in container.publish)
+    return {port for each in published for port in each.node_ports}
 
 
 def _apply_wireguard(node: LocalNode, declaration: Declaration) -> Notes:

@@ -83,12 +83,16 @@ def containers(image: str) -> dict[str, ContainerSpec]:
                 "/run/secrets/key": secret(KEY),
                 "/run/secrets/admin": secret(ADMIN),
                 "/etc/own": text("mine", "0440", "1000:1000"),
+                "/opt/site/css/main.css": text("body {}\n"),
             },
+            copied_folders=("/opt/site",),
             mounts={"/data": MountSpec(DATA), "/logs": MountSpec(f"{DATA}/logs", read_only=True)},
             publish=(
                 PublishSpec(ADDRESS, 31000, 8080, "tcp", "mesh"),
                 PublishSpec("127.0.0.1", 31001, 8080, "tcp+udp", "local"),
+                PublishSpec(ADDRESS, 31900, 8078, "tcp+udp", "mesh", count=3),
             ),
+            plain={"groups": [44]},
             health={"http": {"port": 8080, "path": "/index.html"}},
         ),
         "peer": box(

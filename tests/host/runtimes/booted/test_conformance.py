@@ -135,6 +135,21 @@ def test_published_ports(applied: Step) -> None:
     assert not re.search(r" (0\.0\.0\.0|\*):3100[01] ", listens)
 
 
+def test_port_range(applied: Step) -> None:
+    assert applied.bench.machine("wget", "-qO-", f"http://{ADDRESS}:31902/") == "hello\n"
+    reserved = re.findall(r":(3190\d) ", applied.bench.machine("ss", "-Hlnu"))
+    assert sorted(reserved) == ["31900", "31901", "31902"]
+
+
+def test_supplementary_groups(applied: Step) -> None:
+    assert re.search(r"\nGroups:.*\b44\b", applied.inside("web", "cat", "/proc/1/status"))
+
+
+def test_directory_of_files(applied: Step) -> None:
+    assert applied.inside("web", "cat", "/opt/site/css/main.css") == "body {}\n"
+    assert applied.inside("web", "grep", "-c", " /opt/site", "/proc/1/mounts").strip() == "1"
+
+
 def test_a_user_may_listen_at_port_80(applied: Step) -> None:
     applied.bench.machine(
         "podman", "exec", "--user=1000", "hellas.app.web", "httpd", "-p", "80", "-h", "/srv"

@@ -1,0 +1,149 @@
+"""Ordinary variants of typed and pasted values are read as meant, or refused."""
+
+import pytest
+
+from gitmesh.app.edits.assignment_edits import set_values
+from gitmesh.app.errors import UsageError
+from gitmesh.app.images.updates import select_for_tag
+from gitmesh.app.keys.dns_credentials import DnsCredentialsError, prepare_dns_credentials
+from gitmesh.app.services import previews as service
+from gitmesh.app.workspace.arguments import parse_value, validate_value
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.commands.set import _parse_values
+from gitmesh.composefile.read.dotenv import read_variables
+from gitmesh.core.model.image_overrides import application_image
+from gitmesh.core.model.refusal import Code
+from gitmesh.repo.load.module import read_module
+from gitmesh.trust.secret import Secret
+from tests.cli.small_mesh import write_mesh
+from tests.core.resolve.test_previews import FILES, MODULE, PREVIEW, STAGE, edited, previews, resolved
+
+
+@pytest.fixture(scope="module")
+def checkout(tmp_path_factory):
+    return open_mesh(write_mesh(tmp_path_factory.mktemp("variants") / "mesh", FILES))
+
+
+def changed(checkout, changes):
+    return checkout.with_files({path: text.encode() for path, text in changes.items()})
+
+
+def test_dns_credentials_lose_their_line_continuations():
+    kept = 'B="x y;" # note\nexport C = c # note\nD={"type": "account"}\nE=#e=='
+    assert (
+        prepare_dns_credentials(Secret(f"A=a \\\r\n{kept} \\".encode())).reveal().decode() == f"A=a\r\n{kept}"
+    )
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "one B=two",
+        "\u201ct\u201d",
+        '"t',
+        "t;",
+        "t\u00a0",
+        "\u200bt",
+        "\tt",
+        " # paste",
+        "t\rB=u",
+        '""',
+        "t\\",
+    ],
+)
+def test_dns_credentials_that_would_be_misread_are_refused(value):
+    with pytest.raises(DnsCredentialsError):
+        prepare_dns_credentials(Secret(f"A={value}\n".encode()))
+
+
+@pytest.mark.parametrize(
+    ("domain", "template", "name", "warns"),
+    [
+        ("example.org", "stage.example.org", "stage-pr-1.example.org", False),
+        ("example.org", "blog.co.uk", "pr-1.blog.co.uk", False),
+        ("example.org", "blog.duckdns.org", "blog-pr-1.duckdns.org", True),
+        ("Home.Example.org.", "home.example.org", "pr-1.home.example.org", False),
+    ],
+)
+def test_new_preview_stays_in_its_domain(checkout, monkeypatch, domain, template, name, warns):
+    monkeypatch.setattr(service, "pin_preview_images", lambda *_: {"web": "2"})
+    settings = f"domain: {domain}\npreviews: {{lifetime: 9999999d}}"
+    changes = edited("mesh.yaml", "domain: example.org", settings) | edited(
+        STAGE, "stage.example.org", template
+    )
+    before = changed(checkout, changes)
+    edit = service.open_preview(before, "stage", 1, "2", 0)
+    preview = before.with_files(edit.changes).mesh.assignments[PREVIEW]
+    assert (preview.values["web.name"], len(edit.notes) > 1) == (name, warns)
+    assert preview.disposable.expires.startswith("9999-")
+
+
+def test_domain_spelling_changes_no_open_preview_or_container():
+    changes = edited("mesh.yaml", "domain: example.org", "domain: Stage.Example.ORG") | previews(1)
+    resolution = resolved(changes | edited(MODULE, "requires:", "requires:\n  facts: {mesh: facts}"))
+    assert resolution.mesh.domain == "stage.example.org"
+    assert resolution.mesh.assignments[PREVIEW].values["web.name"] == "stage-pr-1.example.org"
+    assert resolution.bindings["shop@athens", "facts"].fields["domain"] == "Stage.Example.ORG"
+
+
+def test_preview_replaces_the_application_behind_its_own_proxy():
+    app, front = "a.example/blog:1", "a.example/nginx:1"
+    containers = {"front": {"image": front, "publish": ["http"]}, "app": {"image": app}}
+    blog, other = (
+        read_module("m", {"module": each, "containers": containers}, {})[0] for each in ("blog", "x")
+    )
+    assert (application_image(blog), application_image(other)) == (app, front)
+    assert application_image(other, "a.example/blog") == app
+
+
+@pytest.mark.parametrize("reference", ["docker://ghcr.io/example/shop:2", "GHCR.IO/example/shop:2"])
+def test_image_reference_variants(checkout, reference):
+    assert len(select_for_tag(checkout, "stage", reference, ())[0]) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("A0=xxxxxxxxxx\n" + "".join(f"A{n + 1}={f'${{A{n}}}' * 10}\n" for n in range(6)), 6),
+        ("A=" + "${B:-" * 1200 + "}" * 1200, 1),
+    ],
+    ids=["large", "deep"],
+)
+def test_runaway_variables_are_refused_with_their_line(text, line):
+    problems = []
+    read_variables(text, ".env", {}, problems)
+    assert problems[0].at.line == line
+
+
+@pytest.mark.parametrize(("spelling", "ranges"), [("none", ()), ("[]", ()), ("any", None)])
+def test_outbound_has_the_same_spellings_in_files_and_set(checkout, spelling, ranges):
+    in_file = changed(checkout, {STAGE: f"{FILES[STAGE]}outbound: {spelling}\n"})
+    by_set = checkout.with_files(
+        set_values(checkout, "stage@athens", {"outbound": spelling}, None, None).changes
+    )
+    for each in (in_file, by_set):
+        assert (each.mesh.assignments["stage@athens"].outbound, each.mesh.broken) == (ranges, frozenset())
+
+
+@pytest.mark.parametrize(
+    ("size", "read"), [("512MB", "512m"), ("1.5G", f"{3 << 29}b"), ("9m", ""), ("x", "")]
+)
+def test_preview_memory_takes_the_sizes_of_limits(size, read):
+    changes = edited("mesh.yaml", "# ours", f"previews: {{memory: {size}}}")
+    assert resolved(changes, refused=() if read else [Code.SCHEMA]).mesh.previews.memory == (read or "512m")
+
+
+def test_set_refuses_a_space_before_the_equals_sign():
+    with pytest.raises(UsageError):
+        _parse_values(("env.A", "=1"), unset=False, secret=False)
+
+
+def test_set_names_the_network_of_an_address(checkout):
+    with pytest.raises(UsageError, match=r"192\.168\.7\.0/24"):
+        validate_value(checkout.mesh, checkout.mesh.modules["shop"], "web.allow", ["192.168.7.7/24"])
+
+
+def test_set_drops_spaces_that_a_list_in_one_string_cannot_have(checkout):
+    names = "requires:\n  names: {operator: {type: string, pattern: '[a-z,]*'}, default: ''}"
+    mesh = changed(checkout, edited(MODULE, "requires:", names)).mesh
+    assert parse_value(mesh, mesh.modules["shop"], "names", "a, b") == "a,b"
