@@ -92,10 +92,10 @@ def _valid_entries(mesh: Mesh, name: str, value: Json) -> list[str]:
     entries = _split_entries(value)
     for entry in entries:
         if not entry:
-            fix = f"to remove the key, pass --unset {name}"
+            hint = f"to remove the key, pass --unset {name}"
             if name == "outbound":
-                fix = "to allow no addresses, pass outbound=none; to allow all, pass outbound=any"
-            raise UsageError(f"`{name}` has an empty entry\n  {fix}")
+                hint = "to allow no addresses, pass outbound=none; to allow all, pass outbound=any"
+            raise UsageError(f"`{name}` has an empty entry\n  {hint}")
         if name == "outbound" and (problem := address_range_problem(entry)):
             raise UsageError(f"outbound: `{entry}`: {problem}\n  or pass outbound=none or outbound=any")
         if name == "connects" and (found := target_problem(mesh, entry)):

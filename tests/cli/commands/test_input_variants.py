@@ -9,6 +9,7 @@ from gitmesh.app.keys.dns_credentials import DnsCredentialsError, prepare_dns_cr
 from gitmesh.app.services import previews as service
 from gitmesh.app.workspace.arguments import parse_value, validate_value
 from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.catalogue.bundled import release_files
 from gitmesh.cli.commands.set import _parse_values
 from gitmesh.composefile.read.dotenv import read_variables
 from gitmesh.core.model.image_overrides import application_image
@@ -16,6 +17,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.repo.load.module import read_module
 from gitmesh.trust.secret import Secret
 from tests.cli.small_mesh import write_mesh
+from tests.core.resolve.test_crossings import HANDED
 from tests.core.resolve.test_previews import FILES, MODULE, PREVIEW, STAGE, edited, previews, resolved
 
 
@@ -84,6 +86,18 @@ def test_domain_spelling_changes_no_open_preview_or_container():
     assert resolution.mesh.domain == "stage.example.org"
     assert resolution.mesh.assignments[PREVIEW].values["web.name"] == "stage-pr-1.example.org"
     assert resolution.bindings["shop@athens", "facts"].fields["domain"] == "Stage.Example.ORG"
+
+
+def test_certificate_gets_the_canonical_domain():
+    lego = {
+        path: blob.decode()
+        for path, blob in release_files().items()
+        if path.startswith("modules/lego/") or path == "contracts/edge-certificate.yaml"
+    }
+    lego["assignments/athens/lego.yaml"] = "values: {provider: cloudflare}\n"
+    changes = lego | edited("mesh.yaml", "domain: example.org", "domain: Example.ORG.")
+    resolution = resolved(changes | {"handed/lego@athens.credentials.yaml": HANDED})
+    assert resolution.bindings["lego@athens", "facts"].fields["domain"] == "example.org"
 
 
 def test_preview_replaces_the_application_behind_its_own_proxy():
