@@ -14,6 +14,7 @@ from gitmesh.core.model.health_hosts import routed_host
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.isolation import Destination
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, ProviderKind, Provisioner, Tree
+from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.request_log import REQUEST_LOG, can_log_requests
 from gitmesh.core.model.route import (
     OPTIONS,
@@ -107,7 +108,14 @@ def guarded_ports(reader: FieldReader, binding: Binding) -> set[int]:
     if "sign-in" not in options and "allow" not in options:
         return set()
     upstreams = (reader.ask(binding, "upstream"), *options.get("paths", {}).values())
-    return {int(each.rpartition(":")[2]) for each in upstreams}
+    ports = {int(each.rpartition(":")[2]) for each in upstreams}
+    # A range is one requirement, so its other ports must not lead around the route.
+    for each in reader.mesh.modules[binding.consumer.module].requires.values():
+        own = reader.bindings.get((binding.consumer.id, each.name))
+        if own and port_count(each) > 1 and each.asks.get("protocol") != "udp":
+            numbers = set(range(own.fields["port"], own.fields["port"] + port_count(each)))
+            ports |= numbers if numbers & ports else set()
+    return ports
 
 
 class PortGuards:

@@ -179,6 +179,16 @@ def test_routes_cannot_overlap(other: dict[str, object], overlaps: bool) -> None
         assert (Code.NAME_HELD in codes(resolved(first, files))) == overlaps
 
 
+def test_whole_range_behind_a_protected_route_is_guarded() -> None:
+    files = {
+        "modules/app/module.yaml": APP.replace("listens: 80", "number: 9000-9002"),
+        "mesh.yaml": re.sub(r"(?m)^gitmesh:.*", "gitmesh: '0.5.0'", base()["mesh.yaml"]),
+    }
+    resolution = resolved({"allow": ["192.0.2.0/24"]}, files)
+    guards = build_declarations(resolution)["athens"].assignments["app@athens"].guards
+    assert tuple(each.port for each in guards) == at_edge(resolution).guarded == (9000, 9001, 9002)
+
+
 @pytest.mark.parametrize(
     ("uses", "gate", "nodes"),
     [
