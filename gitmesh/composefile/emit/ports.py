@@ -46,7 +46,9 @@ def put_ports(
         if not listens.isdecimal():
             if listens.replace("-", "", 1).isdecimal():
                 builder.ledger.left_out(
-                    port.at, f"{service}.ports", f"{listens}: modules do not support this port range"
+                    port.at,
+                    f"{service}.ports",
+                    f"{listens}: add this range manually, as a port's `listens`",
                 )
             else:
                 why = "the port number is unset or invalid"

@@ -37,6 +37,7 @@ from gitmesh.core.model.mesh import (
     RotationMode,
 )
 from gitmesh.core.model.paths import contains_any_path, is_at_or_below
+from gitmesh.core.model.port_range import port_count
 from gitmesh.core.model.reference import Ref, references
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 
@@ -247,12 +248,13 @@ def _differing_literals(container: Container, running: RunningContainer) -> Iter
 def reserved_public_ports(mesh: Mesh, node: str, module: str) -> dict[Json, str]:
     """Map the fixed public ports of the node's other assignments, such as the edge, to their IDs."""
     return {
-        port.asks["number"]: each.id
+        int(str(port.asks["number"])) + offset: each.id
         for each in mesh.assignments.values()
         if each.node == node and each.module != module and each.module in mesh.modules
         for port in mesh.modules[each.module].requires.values()
         if "number" in port.asks and port.asks.get("reach") == "public"
         if port.name not in each.place and (not port.optional or port.name in each.uses)
+        for offset in range(port_count(port))
     }
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from gitmesh.core.adopt.inspect_output import PublishedPort, RunningContainer
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, PublishSpec, qualify_image
 from gitmesh.core.model.paths import contains_any_path
+from gitmesh.core.model.port_range import format_ports
 
 _STANDARD_VARIABLES = {"PATH", "HOME", "HOSTNAME", "TERM", "LANG", "container"}
 _OPTION = re.compile(r"--[^=\s]+|-[A-Za-z]")
@@ -87,22 +88,23 @@ def _describe_port_changes(container: ContainerSpec, running: RunningContainer) 
     left = dict(running.ports)
     for port in container.publish:
         for protocol in port.protocol.split("+"):
-            yield from _describe_port_change(port, left.pop((port.listens, protocol), ()))
+            found = [left.pop((port.listens + offset, protocol), ()) for offset in range(port.count)]
+            yield from _describe_port_change(port, found[0] if all(found) else ())
     for number, protocol in sorted(left):
         yield f"container port {number}/{protocol} is no longer published"
 
 
 def _describe_port_change(port: PublishSpec, published: tuple[PublishedPort, ...]) -> Iterator[str]:
     if not published:
-        yield f"port {port.port} is opened (`reach: {port.reach}`)"
+        yield f"port {port.port_text} is opened (`reach: {port.reach}`)"
         return
     was = published[0]
     if was.port != port.port:
-        yield f"port {port.port} replaces port {was.port}"
+        yield f"port {port.port_text} replaces port {format_ports(was.port, port.count)}"
     if not was.address and port.reach == "mesh":
-        yield f"port {port.port} was public and becomes reachable only from the mesh"
+        yield f"port {port.port_text} was public and becomes reachable only from the mesh"
     elif was.address not in ("", port.address):
-        yield f"port {port.port} is bound to {port.address} instead of {was.address}"
+        yield f"port {port.port_text} is bound to {port.address} instead of {was.address}"
 
 
 def _describe_env_changes(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:

@@ -11,6 +11,7 @@ from gitmesh.core.model.behind_proxy import CONTAINER_PORT, EDGE_SEAT, HTTP, HTT
 from gitmesh.core.model.declaration import DUAL_STACK, AssignmentSpec, GuardSpec, PublishSpec
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.port_range import occupied_ports
 from gitmesh.core.model.relay import RELAY_LISTENS, RELAY_PORT, RELAYED_BY, RelaySpec
 from gitmesh.core.resolve.resolver import Resolution
 
@@ -30,7 +31,8 @@ def ssh_relays(resolution: Resolution, node: str) -> Iterator[RelaySpec]:
     if new is None or not (old.is_member and new.is_member):
         return
     guards = PortGuards(resolution.reader, extra={})
-    used = {port for id_, each in entries.items() if node_of(id_) == node for port in each.ports.values()}
+    local = (id_ for id_ in entries if node_of(id_) == node)
+    used = {port for id_ in local for port in occupied_ports(resolution.mesh, id_, entries[id_].ports)}
     for id_, entry in sorted(entries.items()):
         former = (entry.former_ports or {}).get(node, {}).get(_SSH)
         if node_of(id_) != new.name or former is None or former in used or _SSH not in entry.ports:

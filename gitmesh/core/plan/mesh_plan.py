@@ -28,6 +28,7 @@ from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.isolation import INTERFACE_ADDRESSES
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
+from gitmesh.core.model.port_range import format_ports, recorded_ranges
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.plan.availability import Forecast, forecast_availability, is_deployed_to
 from gitmesh.core.plan.differences import Difference, find_differences
@@ -199,7 +200,7 @@ def plan_mesh(old: Resolution, new: Resolution, deployed: Deployed | None = None
         causes=shared_changes(old, new),
         moved=moved,
         dropped=dropped,
-        tentative=tuple(_new_allocations(record, new.record)),
+        tentative=tuple(_new_allocations(new.mesh, record, new.record)),
         values=tuple(changed_values(old, new, changed | _served_assignments(nodes))),
         rollout=with_unstaged(rollout, old.mesh, new.mesh, nodes, dropped),
         renamed=renamed,
@@ -510,16 +511,16 @@ def _restarts_by_secret(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict
     return found
 
 
-def _new_allocations(old: Record, new: Record) -> Iterator[str]:
+def _new_allocations(mesh: Mesh, old: Record, new: Record) -> Iterator[str]:
     """Describe the ports and identities that `new` allocates for the first time."""
     taken = {each.as_ for each in old.assignments.values()}
     for id_, each in sorted(new.assignments.items()):
         before = old.of(id_)
         if each.as_ not in taken:
             yield f"identity {each.as_} of {id_}"
-        for name, port in sorted(each.ports.items()):
-            if before.ports.get(name) != port:
-                yield f"port {port} of {id_}.{name}"
+        for name, ports in sorted(recorded_ranges(mesh, id_, each.ports).items()):
+            if before.ports.get(name) != ports.start:
+                yield f"port {format_ports(ports.start, len(ports))} of {id_}.{name}"
 
 
 def _moved_assignments(old: Record, new: Record) -> dict[str, str]:

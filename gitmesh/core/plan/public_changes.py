@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.behind_proxy import EDGE_SEAT, is_on_loopback, proxy_ranges
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.bindings import Binding, format_bound_ports
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.routes import route_options
 
@@ -42,7 +42,7 @@ def public_changes(old: Resolution, new: Resolution) -> tuple[PublicChange, ...]
             if node_of(before.by) == node_of(id_) == after.consumer.node != node_of(after.by):
                 found.update(_ports_left_behind(new, after))
         elif before.rule == after.rule == "public":
-            old_port, new_port = before.fields["port"], after.fields["port"]
+            old_port, new_port = format_bound_ports(before), format_bound_ports(after)
             if old_port == new_port and EDGE_SEAT in after.consumer.holds:
                 continue  # visitors follow DNS
             addresses = _join(_host(old, id_), old_port), _join(_host(new, after.consumer.id), new_port)
@@ -68,7 +68,7 @@ def _ports_left_behind(resolution: Resolution, route: Binding) -> list[PublicCha
     site, changes = str(resolution.reader.ask(route, "name")), []
     for (id_, name), binding in resolution.bindings.items():
         if id_ == route.consumer.id and binding.rule == "public":
-            port = binding.fields["port"]
+            port = format_bound_ports(binding)
             addresses = _join(site, port), _join(_host(resolution, id_), port)
             changes.append(PublicChange(PublicKind.PORT, f"{id_}.{name}", *addresses))
     return changes
@@ -79,5 +79,5 @@ def _host(resolution: Resolution, id_: str) -> str:
     return node.public or node.address
 
 
-def _join(host: str, port: int) -> str:
+def _join(host: str, port: str) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

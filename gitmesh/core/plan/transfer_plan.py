@@ -9,7 +9,7 @@ from gitmesh.core.model.mesh import Assignment, Mesh, ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.transfer import Endpoint, Part, Storage
-from gitmesh.core.resolve.bindings import Binding
+from gitmesh.core.resolve.bindings import Binding, format_bound_ports
 from gitmesh.core.resolve.data_copies import data_keys, describe_key
 from gitmesh.core.resolve.resolver import Resolution
 
@@ -92,12 +92,12 @@ def _address_of(resolution: Resolution, binding: Binding) -> str | None:
     """Return the address at which clients reach a port or a provider, or None if there is none."""
     requirement, node = binding.requirement, resolution.mesh.nodes[binding.consumer.node]
     if requirement.kind is ProviderKind.HOST and requirement.contract == "port":
-        port = binding.fields["port"]
+        ports = format_bound_ports(binding)
         by_reach = {
-            "public": f"{node.public or node.address}:{port}",
-            "local": f"127.0.0.1:{port} on {node.name}",
+            "public": f"{node.public or node.address}:{ports}",
+            "local": f"127.0.0.1:{ports} on {node.name}",
         }
-        return by_reach.get(binding.rule, str(binding.fields["address"]))
+        return by_reach.get(binding.rule, f"{binding.fields['host']}:{ports}")
     if {"host", "port"} <= binding.contract.fields.keys():
         host, port = (
             resolution.reader.field(binding.consumer.id, requirement.name, key) for key in ("host", "port")

@@ -28,6 +28,7 @@ from gitmesh.core.model.mesh import (
     RotationMode,
     Schema,
 )
+from gitmesh.core.model.port_range import format_ports, port_count
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import At, Code, Fix, Put, Quote, Refusal, RelatedPlace
 from gitmesh.core.model.schedule import seconds
@@ -130,6 +131,11 @@ def bind_local(
             return _local_binding(assignment, requirement, node.name, "own node", {"location": location})
         case _:
             return _bind_placed_path(node, assignment, requirement)
+
+
+def format_bound_ports(port: Binding) -> str:
+    """Return the node's port, or its whole range."""
+    return format_ports(port.fields["port"], port_count(port.requirement))
 
 
 def _domain_for(mesh: Mesh, assignment: Assignment) -> str | None:

@@ -8,6 +8,7 @@ from gitmesh.core.model.behind_proxy import EDGE_SEAT, HTTP, HTTPS, supports_pro
 from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_4, can_read
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.port_range import occupied_ports
 from gitmesh.core.model.record import Record
 
 
@@ -32,7 +33,11 @@ def with_former_edges(mesh: Mesh, stored: Record, record: Record) -> Record:
             started = {transfer.spec.id: replace(transfer, forwarded_by=known)}
             record = replace(record, transfers={**record.transfers, **started})
     ports = {entry.ports.get(HTTP), None if mesh.behind_proxy else entry.ports.get(HTTPS)}
-    occupied = {node_of(id_) for id_, each in record.assignments.items() if ports & {*each.ports.values()}}
+    occupied = {
+        node_of(id_)
+        for id_, each in record.assignments.items()
+        if ports & occupied_ports(mesh, id_, each.ports)
+    }
     serving = {name for name, node in mesh.nodes.items() if node.state in ("active", "paused")}
     nodes = {*left, *(known or ())} & (serving - occupied)
     if not nodes and known is None:

@@ -21,12 +21,12 @@ def read_port_ranges(module: Module) -> tuple[Module, list[Refusal]]:
     for port in filter(_has_range, module.requires.values()):
         ranges = {key: _parse_range(port.asks[key]) for key in _KEYS if key in port.asks}
         number = ranges.get("number", ranges.get("listens", range(0)))
-        listens = ranges.get("listens", number)
         total += len(number)
         if problem := _range_problem(ranges, total):
             key, message, fix = problem
             refusals.append(module_refusal(module, Code.SCHEMA, message, port.at.child(key).of_value(), fix))
-        asks = {**port.asks, "number": number.start, "listens": listens.start, COUNT: max(len(number), 1)}
+        firsts = {key: each.start for key, each in {**ranges, "number": number}.items()}
+        asks = {**port.asks, **firsts, COUNT: max(len(number), 1)}
         requires[port.name] = replace(port, asks=asks)
     return replace(module, requires=requires), refusals
 

@@ -5,10 +5,12 @@ import pytest
 from gitmesh.core.declare.network import published_network
 from gitmesh.core.model.format_versions import V0_2, V0_4, V0_5
 from gitmesh.core.model.isolation import Port
+from gitmesh.core.model.port_range import occupied_ports
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.facts import assignment_facts
 from gitmesh.core.plan.path_plan import path_steps
+from gitmesh.core.plan.public_changes import public_changes
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.oversized import size_refusals
 from gitmesh.fsops import RootDir
@@ -70,7 +72,8 @@ def test_older_formats_refuse_each(files):
     [
         (RANGE, "{}", "0.0.0.0:10000-10100:10000-10100/udp"),
         ("listens: 80-89, reach: local", "{}", "127.0.0.1:80-89:80-89/tcp"),
-        (RANGE, "place: {media: 20000}", "0.0.0.0:20000-20100:10000-10100/udp"),
+        (RANGE, "place: {media: 20000}", "0.0.0.0:20000-20100:20000-20100/udp"),
+        ("listens: 80-89, reach: local", "place: {media: 90}", "127.0.0.1:90-99:80-89/tcp"),
     ],
 )
 def test_range_is_one_option(port, assignment, published):
@@ -115,6 +118,13 @@ def test_policy_isolation_and_plan_cover_the_whole_range():
     steps = path_steps(declared(resolved({})), declaration, "late@athens")
     assert [each.subject for each in steps] == [f"{ID}:10000-10100/udp"]
     assert any("10000-10100" in each.value for each in assignment_facts(declaration.assignments[ID]))
+
+
+def test_moved_range_is_shown_whole():
+    old, new = (resolved(tool(port=RANGE, assignment=each)) for each in ("{}", "place: {media: 20000}"))
+    (change,) = public_changes(old, new)
+    assert [each.partition(":")[2] for each in (change.old, change.new)] == ["10000-10100", "20000-20100"]
+    assert occupied_ports(new.mesh, ID, new.record.of(ID).ports) == set(range(20000, 20101))
 
 
 def test_groups_reach_podman():
