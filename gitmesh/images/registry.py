@@ -44,6 +44,10 @@ class RegistryError(Exception):
         self.command = command
 
 
+class MissingImageError(RegistryError):
+    """The registry answered that it has no such image."""
+
+
 class RateLimitError(RegistryError):
     """The registry refuses further queries for now."""
 
@@ -232,7 +236,7 @@ def _query_registry(
             why += f"; to use your own account, first install {SKOPEO} on this machine"
         raise RegistryError(why, f"{SKOPEO} login {host}")
     if _UNKNOWN.search(errors):
-        raise RegistryError(f"{name} does not exist")
+        raise MissingImageError(f"{name} does not exist")
     # skopeo prints a chain of errors with the root cause last.
     cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
     fix = "check the network or set a mirror in mesh.yaml"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gitmesh.app.ci_files.generate import render_template
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.core.model.image_overrides import application_image
+from gitmesh.core.model.image_overrides import serving_image
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import PRODUCTION, Mesh, Module
 from gitmesh.core.model.preview import PreviewCi
@@ -85,5 +85,5 @@ def manual_preview_steps(requests: Forge, ci: PreviewCi) -> list[str]:
 
 
 def _image_repository(module: Module) -> str:
-    image = application_image(module) or next((each.image for each in module.containers.values()), "")
+    image = serving_image(module) or next((each.image for each in module.containers.values()), "")
     return repository(image)

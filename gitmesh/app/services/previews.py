@@ -15,11 +15,12 @@ from gitmesh.app.workspace.arguments import check_instance_name, require_assignm
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.image_overrides import application_image, image_owners
+from gitmesh.core.model.image_overrides import image_owners, preview_images
 from gitmesh.core.model.mesh import PRODUCTION, Assignment
 from gitmesh.core.model.preview import preview_host, preview_name, preview_number
 from gitmesh.core.model.schedule import seconds
 from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.images.registry import MissingImageError
 
 _PUBLIC_SUFFIX = re.compile(r"[^.]*|(?:ac|co|com|edu|go|gov|gv|ltd|me|ne|net|or|org|plc)\.[a-z]{2}")
 """The common names under which anyone can register a domain. Others get a warning."""
@@ -75,16 +76,20 @@ def _choose_host_names(draft: AssignmentDraft, template: Assignment, id_: str, n
 def pin_preview_images(checkout: Checkout, template: Assignment, tag: str) -> dict[str, str]:
     """Look up `[REPOSITORY:]TAG` for the application's image. Sidecars keep theirs."""
     module = require_module(checkout.mesh, template.module)
-    image = application_image(module, parse_tag_reference(tag)[0])
-    sharing = [name for name, each in image_owners(module).items() if each.image == image]
-    lines, lookup = select_for_tag(checkout, template.id, tag, sharing)
-    found = look_up_images(checkout, lines, lookup, lambda _: None)
-    if found.errors:
-        fix = "push the image before you open its preview"
-        if len({each.image for each in module.containers.values()}) > 1:
-            fix += ", or choose another of the module's images with REPOSITORY:TAG"
-        raise CommandError(f"{found.errors[0][1]}\n{fix}")
-    return {each.line.keys[1]: f"{each.tag}@{each.digest}" for each in found.updates}
+    errors = []
+    for image in preview_images(module, parse_tag_reference(tag)[0]) or [""]:
+        sharing = [name for name, each in image_owners(module).items() if each.image == image]
+        lines, lookup = select_for_tag(checkout, template.id, tag, sharing)
+        found = look_up_images(checkout, lines, lookup, lambda _: None)
+        if not found.errors:
+            return {each.line.keys[1]: f"{each.tag}@{each.digest}" for each in found.updates}
+        errors.append(found.errors[0][1])
+        if not isinstance(errors[-1], MissingImageError):
+            break  # a registry's outage must not select another image
+    fix = "push the image before you open its preview"
+    if len({each.image for each in module.containers.values()}) > 1:
+        fix += ", or choose another of the module's images with REPOSITORY:TAG"
+    raise CommandError("\n".join((*map(str, errors), fix)))
 
 
 def _is_template(assignment: Assignment) -> bool:

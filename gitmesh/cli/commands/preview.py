@@ -51,8 +51,8 @@ def preview(
     which must be outside production, but runs the image TAG with its own empty data, generated secrets and
     host name. It has no backups, and requires sign-in if the mesh has a sign-on provider.
 
-    TAG applies to the image that is named like the module, or else to that of the first container that
-    publishes a port. To choose another image, pass REPOSITORY:TAG.
+    TAG applies to the image of the first container that publishes a port or, if that has no such tag, to the
+    image that is named like the module. To choose another image, pass REPOSITORY:TAG.
 
     `previews` in mesh.yaml limits their number, memory and lifetime. If the preview is refused, the command
     writes nothing and exits with 3.

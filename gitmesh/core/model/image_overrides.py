@@ -96,15 +96,19 @@ def _carry_version(version: str, old: str, new: str) -> str:
     return version
 
 
-def application_image(module: Module, wanted: str | None = None) -> str | None:
-    """Return the image that a preview replaces, or None if it is unclear.
+def serving_image(module: Module) -> str | None:
+    return next((each.image for each in module.containers.values() if each.publish), None)
 
-    That is the image of the `wanted` repository, or else the one named like the module, or else that of the
-    first container that publishes a port.
+
+def preview_images(module: Module, wanted: str | None) -> list[str]:
+    """Return the images to which a preview's tag may apply, in the order in which to try them.
+
+    The serving image comes first, then one named like the module. A `wanted` repository selects one image.
     """
-    containers = sorted(module.containers.values(), key=lambda each: not each.publish)
-    for each in (*containers, *image_owners(module).values()):
-        name = repository(each.image).lower()
-        if name == wanted or (wanted is None and name.endswith(f"/{module.source_name}")):
-            return each.image
-    return None if wanted else next((each.image for each in containers if each.publish), None)
+    serving = serving_image(module)
+    if serving is None:
+        return []
+    images = dict.fromkeys((serving, *(each.image for each in image_owners(module).values())))
+    if wanted:
+        return [each for each in images if repository(each).lower() == wanted][:1]
+    return [each for each in images if each == serving or repository(each).endswith(f"/{module.source_name}")]
