@@ -30,6 +30,7 @@ from gitmesh.app.remote.access import HERE, ssh_settings
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.local_git import is_in_sync_with_origin
 from gitmesh.core.model.behind_proxy import BEHIND_PROXY, DEFAULT_PORT, is_on_loopback
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.isolation import Isolation
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.host.node.enrolment import TIMER, UNITS
@@ -124,7 +125,7 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
     def previous_domain(self) -> str | None:
         """Return the existing mesh's domain if it differs from `domain`, otherwise None."""
         mesh = self.existing_mesh()
-        return None if mesh is None or mesh.domain == self.domain else mesh.domain
+        return None if mesh is None or mesh.domain == canonical_hostname(self.domain) else mesh.written_domain
 
     def outdated_email_file(self) -> str:
         """Return Caddy's assignment file if its ACME email is the previous domain's default, or else ""."""
@@ -355,7 +356,7 @@ def _certificate_warnings(first: FirstMachine) -> Iterator[str]:
         if old := first.previous_domain():
             yield (
                 f"the new certificate will not cover names under {old}; to keep them, first deploy: "
-                f"gitmesh set {LEGO}@{first.node} extra-names='*.{old}'"
+                f"gitmesh set {LEGO}@{first.node} extra-names='*.{canonical_hostname(old)}'"
             )
     elif not first.is_local and any(map(is_private_address, addresses)):
         yield (

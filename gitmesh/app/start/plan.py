@@ -24,6 +24,7 @@ from gitmesh.app.nodes.preflight import (
     survey_first_node,
 )
 from gitmesh.core.model.behind_proxy import proxy_port, range_problem
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.isolation import Isolation
 
 
@@ -88,15 +89,16 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
         raise UsageError(
             "cannot determine the machine's public host name or address\n  pass it with --public"
         )
+    domain = canonical_hostname(options.domain)
     first = FirstMachine(
-        domain=options.domain,
+        domain=domain,
         name=name,
         node=options.node or _first_label(survey.one("node") or survey.one("hostname"), "first"),
         host=options.host,
         public=public,
         port=port,
         address=options.address,
-        email=options.email or f"hostmaster@{options.domain}",
+        email=options.email or f"hostmaster@{domain}",
         folder=_mesh_folder(options.folder, name),
         keys=Path.home() / ".gitmesh" / name,
         dns_account=options.dns_account,

@@ -269,8 +269,8 @@ def _mesh_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     ]
     if old.name != new.name:
         yield _build_change("mesh.yaml mesh", everyone)
-    for key in ("domain", "timezone"):
-        if getattr(old, key) != getattr(new, key):
+    for key, attribute in (("domain", "written_domain"), ("timezone", "timezone")):
+        if getattr(old, attribute) != getattr(new, attribute):
             facts = _assignments_requiring(old, new, _requires_mesh_facts, "reads it in")
             yield _build_change(
                 f"mesh.yaml {key}", [*facts, *(_assignments_using_timezone(new) if key == "timezone" else ())]
