@@ -20,12 +20,12 @@ _VARIABLE = re.compile(r"(?:export +)?[A-Z][A-Z0-9_]* *=(?P<value>[^=].*)")
 _CONTINUATION = re.compile(r"[ \t]+\\[ \t]*(?=\r?$)", re.MULTILINE)
 """Ends each line of the shell commands in lego's documentation."""
 _QUOTED = re.compile(r""" *("[^"]+"|'[^']+')(?:[ \t]+#.*)?""")
-_COMMENT = re.compile(r"( *[^\s#]\S*)[ \t]+#.*")
+_COMMENT = re.compile(r"( *(?:[^\s#]|#\S)\S*)[ \t]+#.*")
 _QUOTES = "\"'`\u00ab\u00bb\u2018\u2019\u201a\u201c\u201d\u201e"
 _MISREAD_VALUES = {
-    r"\S\s+[A-Za-z_]\w*=": "has a second variable",
+    r"\S\s+[A-Z][A-Z0-9_]*=[^=]": "has a second variable",
     r"\s#|^#(?:\s|$)": "has a comment that would become part of the value",
-    rf"^ *[{_QUOTES}]|[{_QUOTES}]$": "has quotes that are not one pair of straight quotes around a value",
+    rf"^ *[{_QUOTES}]": "has quotes that are not one pair of straight quotes around a value",
     r"[;\\]$": "ends in a semicolon or backslash",
 }
 """Shell syntax that the module's script would pass to lego as part of an unquoted value."""

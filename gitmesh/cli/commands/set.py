@@ -46,6 +46,9 @@ class _TakesDashedValues(click.Command):
             values = ["--sync"]
             params.update(words=(key, *values), sync=False)
         is_released_form = takes_value and len(values) == 1 and not params["sync"]
+        if is_released_form and values[0].startswith("=") and values[0] in unescaped:
+            warning = "the value starts with `=`; if that is a mistake, write KEY=VALUE without spaces"
+            click.echo(f"warning: {warning}", err=True)
 
         options = [name for each in self.get_params(ctx) for name in each.opts if name.startswith("-")]
         for value in values:
@@ -182,7 +185,7 @@ def _parse_values(words: tuple[str, ...], *, unset: bool, secret: bool) -> dict[
         raise UsageError("--secret reads the value from a prompt or standard input\nomit VALUE and --unset")
     if (secret or unset) and len(words) == 1:
         return {words[0]: None}
-    if starts_with_key and len(words) == 2 and not unset and not words[1].startswith("="):
+    if starts_with_key and len(words) == 2 and not unset:
         return {words[0]: words[1]}
     values: dict[str, str | None] = {}
     for word in words:

@@ -1,24 +1,31 @@
 """Ordinary variants of typed and pasted values are read as meant, or refused."""
 
+from contextlib import nullcontext
+from types import SimpleNamespace
+
 import pytest
 
 from gitmesh.app.edits.assignment_edits import set_values
-from gitmesh.app.errors import UsageError
-from gitmesh.app.images.updates import select_for_tag
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.images.updates import ImageLookups, select_for_tag
 from gitmesh.app.keys.dns_credentials import DnsCredentialsError, prepare_dns_credentials
+from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.services import previews as service
 from gitmesh.app.workspace.arguments import parse_value, validate_value
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.bundled import release_files
-from gitmesh.cli.commands.set import _parse_values
+from gitmesh.cli.commands.set import _parse_values, set_value
 from gitmesh.composefile.read.dotenv import read_variables
-from gitmesh.core.model.image_overrides import application_image
 from gitmesh.core.model.refusal import Code
-from gitmesh.repo.load.module import read_module
+from gitmesh.images.registry import MissingImageError, RegistryError
+from gitmesh.images.update import ImageUpdate
+from gitmesh.repo.load.mesh_file import check_mesh_file
 from gitmesh.trust.secret import Secret
 from tests.cli.small_mesh import write_mesh
 from tests.core.resolve.test_crossings import HANDED
 from tests.core.resolve.test_previews import FILES, MODULE, PREVIEW, STAGE, edited, previews, resolved
+
+DIGEST = f"sha256:{'a' * 64}"
 
 
 @pytest.fixture(scope="module")
@@ -35,6 +42,12 @@ def test_dns_credentials_lose_their_line_continuations():
     assert (
         prepare_dns_credentials(Secret(f"A=a \\\r\n{kept} \\".encode())).reveal().decode() == f"A=a\r\n{kept}"
     )
+
+
+@pytest.mark.parametrize("value", ["Basic dXNlcg==", "secret'", "#secret # note", "a;b c"])
+def test_dns_credentials_that_are_read_correctly_stay_valid(value):
+    content = f"A={value}\n".encode()
+    assert prepare_dns_credentials(Secret(content)).reveal() == content
 
 
 @pytest.mark.parametrize(
@@ -100,14 +113,32 @@ def test_certificate_gets_the_canonical_domain():
     assert resolution.bindings["lego@athens", "facts"].fields["domain"] == "example.org"
 
 
-def test_preview_replaces_the_application_behind_its_own_proxy():
-    app, front = "a.example/blog:1", "a.example/nginx:1"
-    containers = {"front": {"image": front, "publish": ["http"]}, "app": {"image": app}}
-    blog, other = (
-        read_module("m", {"module": each, "containers": containers}, {})[0] for each in ("blog", "x")
-    )
-    assert (application_image(blog), application_image(other)) == (app, front)
-    assert application_image(other, "a.example/blog") == app
+@pytest.mark.parametrize(
+    ("tag", "error", "chosen"),
+    [
+        ("2", None, "front"),
+        ("2", MissingImageError, "app"),
+        ("2", RegistryError, None),
+        ("a.example/shop:2", None, "app"),
+    ],
+)
+def test_preview_prefers_the_serving_image(checkout, monkeypatch, tag, error, chosen):
+    def look_up(_checkout, lines, *_):
+        if error and lines[0].keys[1] == "front":
+            return ImageLookups(errors=[(lines[0], error("failed"))])
+        return ImageLookups([ImageUpdate(each, "2", DIGEST) for each in lines])
+
+    monkeypatch.setattr(service, "look_up_images", look_up)
+    module = f"""module: shop
+requires: {{http: {{host: port, listens: 80}}}}
+containers:
+  app: {{image: 'a.example/shop:1@{DIGEST}'}}
+  front: {{image: 'a.example/nginx:1@{DIGEST}', publish: [http]}}
+"""
+    edited_checkout = changed(checkout, {MODULE: module, STAGE: "module: shop\nenvironment: staging\n"})
+    template = edited_checkout.mesh.assignments["stage@athens"]
+    with nullcontext() if chosen else pytest.raises(CommandError):
+        assert list(service.pin_preview_images(edited_checkout, template, tag)) == [chosen]
 
 
 @pytest.mark.parametrize("reference", ["docker://ghcr.io/example/shop:2", "GHCR.IO/example/shop:2"])
@@ -147,9 +178,27 @@ def test_preview_memory_takes_the_sizes_of_limits(size, read):
     assert resolved(changes, refused=() if read else [Code.SCHEMA]).mesh.previews.memory == (read or "512m")
 
 
-def test_set_refuses_a_space_before_the_equals_sign():
-    with pytest.raises(UsageError):
-        _parse_values(("env.A", "=1"), unset=False, secret=False)
+@pytest.mark.parametrize(("value", "warns"), [("=1", True), ("1=", False)])
+def test_set_keeps_a_leading_equals_sign_but_warns(capsys, value, warns):
+    words = set_value.make_context("set", ["shop", "env.A", value]).params["words"]
+    assert _parse_values(words, unset=False, secret=False) == {"env.A": value}
+    assert bool(capsys.readouterr().err) == warns
+
+
+@pytest.mark.parametrize(
+    ("release", "lifetime", "is_refused"),
+    [("0.5.0", "9999999d", True), ("0.5.0", "999999d", False), ("0.4.0", "9999999d", False)],
+)
+def test_lifetime_beyond_the_calendar(release, lifetime, is_refused):
+    refusals = check_mesh_file({"gitmesh": release, "previews": {"lifetime": lifetime}})
+    assert any(each.at.keys == ("previews", "lifetime") for each in refusals) == is_refused
+
+
+def test_start_does_not_change_a_domain_for_its_spelling(checkout):
+    mesh = changed(checkout, edited("mesh.yaml", "domain: example.org", "domain: Example.ORG")).mesh
+    for domain, previous in (("Example.ORG", None), ("example.org", None), ("example.net", "Example.ORG")):
+        first = SimpleNamespace(domain=domain, existing_mesh=lambda: mesh)
+        assert FirstMachine.previous_domain(first) == previous
 
 
 def test_set_names_the_network_of_an_address(checkout):
