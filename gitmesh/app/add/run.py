@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.app.add.alerts import AlertPrompter, AlertSetup, await_test_message, is_bundled_alerts
 from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
+from gitmesh.app.add.image_request import ImagePrompter, ImageRequest
 from gitmesh.app.add.instance import source_module
 from gitmesh.app.add.unfinished import added_node, adds_only
 from gitmesh.app.add.wiring import Connection, connections
@@ -29,6 +30,7 @@ from gitmesh.app.waiting.await_service import await_service
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import Node
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 from gitmesh.trust.secret import Secret
 
@@ -48,6 +50,8 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     """The module to run, if `name` is a named instance."""
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     """The values of supplied secrets, by requirement."""
+    image: ImageRequest | None = None
+    """The image from which to write the module `instance_of` or `name`, unless the mesh has that module."""
 
 
 class AddResult(Struct, frozen=True, kw_only=True):
@@ -90,6 +94,8 @@ def add_service(
     listener: AddListener,
     prompter: AssignPrompter | None,
     alert_prompter: AlertPrompter | None = None,
+    *,
+    image_prompter: ImagePrompter | None = None,
 ) -> AddResult:
     """Add the service, or resume adding it, until it runs or needs a merge or an approval."""
     name = request.name
@@ -136,6 +142,11 @@ def add_service(
         return added
     unshown = _unshown_password_marker(request, node) if request.read_password else None
     return _with_password(added, after, unshown, request.vault_host)
+
+
+def select_image_node(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> Node:
+    """Return the node for the request's image before that is built. Pass its name on as `request.node`."""
+    raise NotImplementedError
 
 
 def mark_password_shown(request: AddRequest, added: AddResult) -> None:

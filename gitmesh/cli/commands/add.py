@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import click
-from msgspec import Struct, field, to_builtins
+from msgspec import to_builtins
 
-from gitmesh.app.add.draft import suitability_table
-from gitmesh.app.add.run import AddRequest, AddResult, add_service, mark_password_shown
-from gitmesh.app.add.wiring import Connection
+from gitmesh.app.add.run import AddRequest, add_service, mark_password_shown
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.hand import read_secret_file, strip_newline
@@ -21,17 +19,14 @@ from gitmesh.app.names import with_node
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
 from gitmesh.cli import completers
+from gitmesh.cli.add_output import TerminalAddListener, print_added, print_lines
 from gitmesh.cli.alert_prompts import TerminalAlertPrompter
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.prompts import is_interactive, read_secret_input
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.core.plan.mesh_plan import MeshPlan
-from gitmesh.report.plan import as_summary
-from gitmesh.report.safe import safe
-from gitmesh.report.screen import PIPE
 from gitmesh.trust.secret import Secret
 
 
@@ -124,10 +119,10 @@ def add(
             secrets=dict(map(_read_secret_option, secrets)),
         )
         interactive = is_interactive() and form == "text"
-        listener = _TerminalListener(yes=yes, interactive=interactive, err=form == "json")
+        listener = TerminalAddListener(yes=yes, interactive=interactive, err=form == "json")
         prompters = (TerminalPrompter(), TerminalAlertPrompter()) if interactive else (None, None)
         added = add_service(request, listener, *prompters)
-        _print_result(added, form, listener.shown)
+        print_added(added, form, listener.shown)
         mark_password_shown(request, added)
 
 
@@ -139,69 +134,6 @@ def _read_secret_option(option: str) -> tuple[str, Secret]:
     return name, strip_newline(read_secret_file(Path(file)))
 
 
-class _TerminalListener(Struct, frozen=True):
-    """An `AddListener` that prints its events, on standard error if `err` is set."""
-
-    yes: bool
-    interactive: bool
-    err: bool
-    shown: set[str] = field(default_factory=set)
-
-    def fast_forwarded(self) -> None:
-        self._print("this clone was behind origin and has been fast-forwarded")
-
-    def using_bundled_module(self, module: str) -> None:
-        self._print(f"the mesh has no `{module}` yet, so the bundled module will be added")
-
-    def progress(self, activity: str) -> None:
-        self.show_notes([activity])
-
-    def ask_secret(self, name: str) -> Secret:
-        return read_secret_input(name, None, False, None)
-
-    def show_notes(self, notes: Sequence[str]) -> None:
-        for note in notes:
-            if note not in self.shown:
-                self._print(note)
-        self.shown.update(notes)
-
-    def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
-        self._print(f"nodes for {module}:{suitability_table(why_not)}")
-        default, *others = suitable
-        return str(click.prompt("Node", default, type=click.Choice(suitable))) if others else default
-
-    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
-        """Show the plan and ask unless --yes was passed. Raise UsageError if prompting is impossible."""
-        if plan is not None:
-            self._print(as_summary(plan))
-        self._print(f"to commit: {', '.join(sorted(paths))}")
-        if excluded:
-            self._print(f"other changes, which will not be committed: {', '.join(sorted(excluded))}")
-        if not (self.yes or self.interactive):
-            raise UsageError(
-                "cannot ask for confirmation, so nothing was written\npass --yes to commit and push"
-            )
-        return self.yes or click.confirm("Commit and push this?", default=True)
-
-    def pushed(self, title: str) -> None:
-        self._print(f"committed and pushed: {title}")
-
-    def waiting(self, reason: str) -> None:
-        self._print(f"waiting: {reason}")
-
-    def wait_interrupted(self, resume: str) -> None:
-        _print_text(
-            f"\nthe change is pushed and the deployment continues\nto resume waiting: {resume}", err=True
-        )
-
-    def _print(self, text: str) -> None:
-        _print_text(text, err=self.err)
-
-
-def _print_text(text: str, *, err: bool = False) -> None:
-    click.echo("\n".join(map(safe, text.split("\n"))), err=err)
-
-
 def _print_listing(entries: Sequence[Entry], form: str) -> None:
     if form == "json":
         click.echo(json.dumps({"v": 1, "result": "listed", "modules": to_builtins(entries)}))
@@ -209,34 +141,7 @@ def _print_listing(entries: Sequence[Entry], form: str) -> None:
     screen = stdout_screen()
     for kind in ("application", "provider"):
         rows = [(each.name, each.describe_grades(), each.about) for each in entries if each.kind == kind]
-        _print_text("\n".join((*screen.table((kind.upper(), "TESTED", "DESCRIPTION"), rows), "")))
+        print_lines("\n".join((*screen.table((kind.upper(), "TESTED", "DESCRIPTION"), rows), "")))
     caveat = "Tests may use packages instead of the module's image; see `gitmesh help applications`."
-    _print_text("\n".join(screen.wrap(caveat)))
-    _print_text("next: gitmesh add NAME")
-
-
-def _connection_row(connection: Connection) -> tuple[str, ...]:
-    if connection.provider is None:
-        return "available", connection.requirement, str(connection.command)
-    return "connected", connection.requirement, connection.provider + " (automatic)" * connection.automatic
-
-
-def _print_result(added: AddResult, form: str, shown: set[str]) -> None:
-    if form == "json":
-        click.echo(json.dumps(to_builtins(added)))
-        return
-    rows = {
-        "address": added.address,
-        "user": added.user,
-        "password" if added.user else "token": added.password,
-    }
-    # A row may end in a command to paste, so it is never wrapped.
-    _, *connections = PIPE.table(("STATE", "OF", "TO"), [_connection_row(each) for each in added.connections])
-    parts = (
-        connections,
-        [each for each in added.notes if each not in shown],
-        [f"{added.assignment} is running"] if added.result == "running" else [],
-        [f"  {key:<9} {value}" for key, value in rows.items() if value],
-        [f"next: {each}" for each in added.next],
-    )
-    _print_text("\n\n".join("\n".join(part) for part in parts if part))
+    print_lines("\n".join(screen.wrap(caveat)))
+    print_lines("next: gitmesh add NAME")

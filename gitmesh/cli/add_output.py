@@ -1,0 +1,110 @@
+"""The events, questions and result of adding a service, which `add` and `release` share."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+
+import click
+from msgspec import Struct, field, to_builtins
+
+from gitmesh.app.add.draft import suitability_table
+from gitmesh.app.add.run import AddResult
+from gitmesh.app.add.wiring import Connection
+from gitmesh.app.errors import UsageError
+from gitmesh.cli.output.prompts import read_secret_input
+from gitmesh.core.plan.mesh_plan import MeshPlan
+from gitmesh.report.plan import as_summary
+from gitmesh.report.safe import safe
+from gitmesh.report.screen import PIPE
+from gitmesh.trust.secret import Secret
+
+
+class TerminalAddListener(Struct, frozen=True):
+    """An `AddListener` that prints its events, on standard error if `err` is set."""
+
+    yes: bool
+    interactive: bool
+    err: bool
+    shown: set[str] = field(default_factory=set)
+
+    def fast_forwarded(self) -> None:
+        self._print("this clone was behind origin and has been fast-forwarded")
+
+    def using_bundled_module(self, module: str) -> None:
+        self._print(f"the mesh has no `{module}` yet, so the bundled module will be added")
+
+    def progress(self, activity: str) -> None:
+        self.show_notes([activity])
+
+    def ask_secret(self, name: str) -> Secret:
+        return read_secret_input(name, None, False, None)
+
+    def show_notes(self, notes: Sequence[str]) -> None:
+        for note in notes:
+            if note not in self.shown:
+                self._print(note)
+        self.shown.update(notes)
+
+    def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
+        self._print(f"nodes for {module}:{suitability_table(why_not)}")
+        default, *others = suitable
+        return str(click.prompt("Node", default, type=click.Choice(suitable))) if others else default
+
+    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+        """Show the plan and ask unless --yes was passed. Raise UsageError if prompting is impossible."""
+        if plan is not None:
+            self._print(as_summary(plan))
+        self._print(f"to commit: {', '.join(sorted(paths))}")
+        if excluded:
+            self._print(f"other changes, which will not be committed: {', '.join(sorted(excluded))}")
+        if not (self.yes or self.interactive):
+            raise UsageError(
+                "cannot ask for confirmation, so nothing was written\npass --yes to commit and push"
+            )
+        return self.yes or click.confirm("Commit and push this?", default=True)
+
+    def pushed(self, title: str) -> None:
+        self._print(f"committed and pushed: {title}")
+
+    def waiting(self, reason: str) -> None:
+        self._print(f"waiting: {reason}")
+
+    def wait_interrupted(self, resume: str) -> None:
+        print_lines(
+            f"\nthe change is pushed and the deployment continues\nto resume waiting: {resume}", err=True
+        )
+
+    def _print(self, text: str) -> None:
+        print_lines(text, err=self.err)
+
+
+def print_lines(text: str, *, err: bool = False) -> None:
+    click.echo("\n".join(map(safe, text.split("\n"))), err=err)
+
+
+def _connection_row(connection: Connection) -> tuple[str, ...]:
+    if connection.provider is None:
+        return "available", connection.requirement, str(connection.command)
+    return "connected", connection.requirement, connection.provider + " (automatic)" * connection.automatic
+
+
+def print_added(added: AddResult, form: str, shown: set[str]) -> None:
+    if form == "json":
+        click.echo(json.dumps(to_builtins(added)))
+        return
+    rows = {
+        "address": added.address,
+        "user": added.user,
+        "password" if added.user else "token": added.password,
+    }
+    # A row may end in a command to paste, so it is never wrapped.
+    _, *connections = PIPE.table(("STATE", "OF", "TO"), [_connection_row(each) for each in added.connections])
+    parts = (
+        connections,
+        [each for each in added.notes if each not in shown],
+        [f"{added.assignment} is running"] if added.result == "running" else [],
+        [f"  {key:<9} {value}" for key, value in rows.items() if value],
+        [f"next: {each}" for each in added.next],
+    )
+    print_lines("\n\n".join("\n".join(part) for part in parts if part))

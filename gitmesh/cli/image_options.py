@@ -1,0 +1,68 @@
+"""The options and prompts with which `add` and `release` create a module from an image."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from gitmesh.app.add.image_request import NONE, BackingService, ImageOptions
+from gitmesh.cli.options import Command
+
+_OPTIONS = (
+    click.option(
+        "--with",
+        "backing",
+        multiple=True,
+        type=click.Choice([each.value for each in BackingService]),
+        help="Connect an image to this service, through variables such as DATABASE_URL.",
+    ),
+    click.option("--port", metavar="NUMBER|none", help="The image's HTTP port. Default: its exposed port."),
+    click.option(
+        "--health", metavar="PATH|none", help="A page that shows whether the image works, such as /health."
+    ),
+    click.option("--user", metavar="UID:GID", help="Run the image as this user. Default: its own."),
+    click.option(
+        "--volume",
+        "volumes",
+        multiple=True,
+        metavar="PATH|none",
+        help="Keep and back up this directory besides the image's volumes, or keep none.",
+    ),
+    click.option(
+        "--release-command", metavar="COMMAND", help="Run this before each new version, as for migrations."
+    ),
+    click.option("--worker", metavar="COMMAND", help="Run this in a second container of the image."),
+)
+
+
+def image_options(command: Command) -> Command:
+    """Add the options that `pop_image_options` reads."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def pop_image_options(options: dict[str, Any]) -> ImageOptions:
+    """Remove the options of `image_options` from a command's keyword arguments, and return them."""
+    given = {name: options.pop(name) for name in ImageOptions.__struct_fields__}
+    return ImageOptions(**given | {"backing": tuple(map(BackingService, given["backing"]))})
+
+
+class TerminalImagePrompter:
+    """An `ImagePrompter` that asks in the terminal."""
+
+    def ask_port(self, exposed: Sequence[int]) -> str:
+        if exposed:
+            return str(click.prompt("HTTP port", type=click.Choice([*map(str, exposed), NONE])))
+        click.echo("The image exposes no port. The application receives your answer in PORT.")
+        return str(click.prompt(f"HTTP port, or `{NONE}`", default="8080"))
+
+    def ask_health_path(self) -> str:
+        click.echo("The image has no health check. Without a page to request, only its port is checked.")
+        question = "Health check path, such as /health (leave empty to skip)"
+        return str(click.prompt(question, default="", show_default=False))
+
+    def ask_owner(self, user: str) -> str:
+        return str(click.prompt(f"UID:GID of the image's user `{user}`, who must own its volumes"))
