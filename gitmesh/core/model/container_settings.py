@@ -44,7 +44,7 @@ _Part = TypeVar("_Part", Container, ConditionalPart)
 
 
 class SettingKey(Struct, frozen=True):
-    """A parsed `[CONTAINER.]env.NAME` or `[CONTAINER.]limits.NAME`. No `container` means all of them."""
+    """A parsed `[CONTAINER.]env.NAME` or `[CONTAINER.]limits.NAME`. No `container` means all but sidecars."""
 
     text: str
     container: str
@@ -115,12 +115,16 @@ def setting_targets(module: Module, key: SettingKey) -> Iterator[Container]:
     A job follows the container that it is `like`, unless the module gives it a different value. Jobs `in` a
     container inherit its settings when they run, and jobs on the host have none.
     """
-    yield from (each for name, each in module.containers.items() if key.container in ("", name))
+    yield from (each for each in module.containers.values() if _applies(key, each.name, each))
     for name, job in module.jobs.items():
         base = module.containers.get(job.container or "", job.spec)
-        follows = key.container in ("", job.container) and _own_value(job.spec, key) == _own_value(base, key)
+        follows = _applies(key, job.container, base) and _own_value(job.spec, key) == _own_value(base, key)
         if job.where == "like" and (follows or key.container == name):
             yield job.spec
+
+
+def _applies(key: SettingKey, name: str | None, container: Container) -> bool:
+    return key.container == name if key.container else not container.sidecar
 
 
 def _own_value(container: Container, key: SettingKey) -> object:

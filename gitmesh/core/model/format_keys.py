@@ -119,8 +119,8 @@ KEY_RELEASES: Mapping[KeyScope, Mapping[str, str]] = {
         "privileged": FIRST_RELEASE,
         "within": FIRST_RELEASE,
     },
-    KeyScope.IMAGE: {"maintained": V0_5},
-    KeyScope.JOB: {"image": V0_2, "after": V0_2, "at": V0_4, "when": V0_5},
+    KeyScope.IMAGE: {"maintained": V0_5, "sidecar": V0_5},
+    KeyScope.JOB: {"image": V0_2, "after": V0_2, "at": V0_4, "when": V0_5, "entrypoint": V0_5},
     KeyScope.PROVIDES: {"edge-certificate": V0_4},
     KeyScope.ADAPTER: {"at": V0_2},
 }
@@ -137,6 +137,7 @@ NEW_USES: Mapping[tuple[KeyScope, str], str] = {
     (KeyScope.CONTAINER, "files.from"): "if it names a directory",
     (KeyScope.JOB, "at"): "if it is `release`",
     (KeyScope.JOB, "when"): "if the job has `host`",
+    (KeyScope.JOB, "entrypoint"): "if the job has `like`",
     (KeyScope.ADAPTER, "at"): "if it gives `edge` a directory",
 }
 """The keys that need their release only when they are used in this way."""

@@ -254,6 +254,8 @@ class Container(Struct, frozen=True):
     versions: Mapping[str, str] = field(default_factory=dict)
     maintained: Mapping[str, str] = field(default_factory=dict)
     """Both as in the file. They steer the selection and comparison of images, and are not published."""
+    sidecar: bool = False
+    """Whether it only supports the application, so that it gets only the settings that name it."""
     written: Mapping[tuple[str | int, ...], At] = field(default_factory=dict)
     """For a container with `like`, the source location of each setting, by key path."""
 

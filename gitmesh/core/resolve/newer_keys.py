@@ -85,8 +85,8 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     for name in sorted({each.source_module for each in draft.demand.assignments}):
         yield from _check_directories(gate, mesh.modules[name])
         yield from _check_containers(gate, mesh.modules[name])
-        yield from _check_maintained(gate, mesh.modules[name])
         yield from _check_ranges_and_folders(gate, mesh.modules[name])
+        yield from _check_controller_keys(gate, mesh.modules[name])
 
 
 def _check_directories(gate: KeyGate, module: Module) -> Iterator[Refusal]:
@@ -113,13 +113,21 @@ def _check_ranges_and_folders(gate: KeyGate, module: Module) -> Iterator[Refusal
         yield from gate.check(KeyScope.CONTAINER, "files.from", f"module {module.name}", use, at)
 
 
-def _check_maintained(gate: KeyGate, module: Module) -> Iterator[Refusal]:
-    """Only the controller must know this key, so it needs no deployment after `upgrade`."""
+def _check_controller_keys(gate: KeyGate, module: Module) -> Iterator[Refusal]:
+    """Only the controller must know these keys, so they need no deployment after `upgrade`."""
     named = replace(gate, formats=gate.named or FIRST_RELEASE)
     for each in module.containers.values():
         if each.maintained:
             use, at = f"`{each.name}` sets `maintained`", each.place("maintained")
             yield from named.check(KeyScope.IMAGE, "maintained", f"{module.name}.{each.name}", use, at)
+        if each.sidecar:
+            use, at = f"`{each.name}` sets `sidecar`", each.place("sidecar")
+            yield from named.check(KeyScope.IMAGE, "sidecar", f"{module.name}.{each.name}", use, at)
+    for name, job in module.jobs.items():
+        at = job.at.child("entrypoint")
+        if job.container and job.spec.entrypoint and job.spec.place("entrypoint") == at:
+            use = f"the job `{name}` sets `entrypoint` together with `like`"
+            yield from named.check(KeyScope.JOB, "entrypoint", f"{module.name}.jobs.{name}", use, at)
 
 
 def _check_containers(gate: KeyGate, module: Module) -> Iterator[Refusal]:

@@ -275,6 +275,7 @@ class _ModuleParser:
             upgrade=_parse_upgrade(entry["upgrade"]) if "upgrade" in entry else None,
             versions=entry.get("versions", {}),
             maintained=entry.get("maintained", {}),
+            sidecar=entry.get("sidecar", False),
         )
 
     def _parse_when(self, entry: Mapping[str, Json], at: At) -> ConditionalPart:

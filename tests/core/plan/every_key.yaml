@@ -305,6 +305,7 @@ module:
     to: '1.0'
   containers.*.versions.to: {<<: *range, to: '2'}
   containers.*.maintained: {to: {'1': '2030-01-31'}, shows: '2030-01-31'}
+  containers.*.sidecar: true
   containers.*.upgrade.{major,minor,patch}: {to: manual, shows: upgrade.manual}
   containers.*.upgrade.version: {given: {containers: {app: {upgrade: {major: automatic}}}}, to: '1.0'}
   containers.*.network: {files: &granted {assignments/athens/app.yaml: {grants: [host-network, host-pid, privileged, 'cap:NET_ADMIN']}}, name: helper, to: host}

@@ -26,6 +26,7 @@ def refusals(option: str, release: str) -> set[Code]:
         ("tty: true", FIRST_RELEASE, V0_2),
         ("workdir: /srv", V0_2, V0_3),
         ("maintained: {'1': '2030-01-31'}", V0_4, V0_5),
+        ("sidecar: true", V0_4, V0_5),
     ],
 )
 def test_option_needs_its_release(option, before, since):
