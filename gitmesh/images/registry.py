@@ -140,14 +140,17 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     # skopeo takes a tag or a digest, and not both.
     manifest = _query_registry(f"{repository}@{pinned}" if pinned else name, registries, "inspect", "--raw")
     digest = f"sha256:{sha256(manifest).hexdigest()}"
+    index = _parse_response(name, manifest)
     builds = {
         str(platform.get("architecture")): each.get("digest")
-        for each in _parse_response(name, manifest).get("manifests") or ()
+        for each in index.get("manifests") or ()
         if (platform := each.get("platform") or {}).get("os") == "linux"
     }
     # Use the digest: for a tag, skopeo selects the build for this machine, which may be a Mac.
     build = f"{repository}@{next(iter(builds.values()), digest)}"
-    document = _parse_response(name, _query_registry(build, registries, "inspect", "--config"))
+    # Without --raw, skopeo drops the health check. The first manifest format has no raw configuration.
+    raw = () if index.get("schemaVersion") == 1 else ("--raw",)
+    document = _parse_response(name, _query_registry(build, registries, "inspect", "--config", *raw))
     config = document.get("config") or {}
     ports = [each.partition("/") for each in config.get("ExposedPorts") or {}]
     numbers = sorted(int(number) for number, _, kind in ports if number.isdecimal() and kind in ("", "tcp"))
@@ -174,6 +177,17 @@ def current_digest(image: str, registries: Mapping[str, Registry]) -> str:
     """Fetch the digest of `REPOSITORY:TAG` in a single query. Raises `RegistryError`."""
     manifest = _query_registry(image, registries, "inspect", "--raw")
     return f"sha256:{sha256(manifest).hexdigest()}"
+
+
+def needs_login(image: str, registries: Mapping[str, Registry]) -> bool:
+    """Return whether the registry denies an anonymous request for a full image name."""
+    name, _, digest = image.partition("@")
+    host, _, rest = (f"{name.rpartition(':')[0]}@{digest}" if digest else name).partition("/")
+    source = f"{registries.get(host, Registry()).mirror or host}/{rest}"
+    with suppress(RegistryError):
+        done = _run_skopeo(source, registries, ("inspect", "--raw", "--no-creds"), _TIMEOUT_SECONDS)
+        return bool(done.returncode and _DENIED.search(done.stderr.decode(errors="replace")))
+    return False
 
 
 def tags(repository: str, registries: Mapping[str, Registry], *, timeout: int = LISTING_SECONDS) -> list[str]:

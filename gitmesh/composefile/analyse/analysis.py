@@ -12,6 +12,7 @@ from gitmesh.composefile.analyse.addresses import Ingress, RouteTarget
 from gitmesh.composefile.analyse.public_services import PublicService
 from gitmesh.composefile.analyse.servers import Server
 from gitmesh.composefile.common.grouping import group_by_key
+from gitmesh.composefile.common.image_defaults import declared_env
 from gitmesh.composefile.common.services import container_names, host_names, image_of
 from gitmesh.composefile.common.value import ComposeValue, scalars
 from gitmesh.composefile.read.load import Project
@@ -95,8 +96,7 @@ class Analysis(Struct, frozen=True, kw_only=True):
         return {} if seen is None else seen.config
 
     def image_env(self, service: ComposeValue) -> dict[str, str]:
-        pairs = (each.partition("=") for each in self.image_config(service).get("Env") or ())
-        return {name: text for name, _, text in pairs}
+        return declared_env(self.image_config(service))
 
     def mounted(self, service: str) -> Sequence[ServiceMount]:
         """Return a service's volumes and devices."""

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from gitmesh.composefile.analyse.jobs import is_awaited
 from gitmesh.composefile.analyse.public_services import PublicService, format_ports
 from gitmesh.composefile.analyse.unset_variables import drop_unset_settings
+from gitmesh.composefile.common.image_defaults import default_user
 from gitmesh.composefile.common.ledger import DraftedAs, UnsupportedValueError
 from gitmesh.composefile.common.module_schema import schema_problem
 from gitmesh.composefile.common.services import IMAGE_NAME, image_of
@@ -181,12 +182,10 @@ def _pinned_image(builder: ModuleBuilder, service: str, value: ComposeValue) -> 
 def _put_user(builder: ModuleBuilder, service: str, value: ComposeValue, container: dict[str, Json]) -> None:
     """Default the container's `user` to that of its image."""
     facts, seen = builder.analysis.facts(value), builder.analysis.remote_image(value)
-    if "user" in container:
+    if "user" in container or (user := default_user(facts, seen)) is None:
         return
-    if facts is not None and facts.user is not None:
-        container["user"] = facts.user
-    elif seen is not None and seen.user not in ("", "0", "root", "0:0"):
-        container["user"] = seen.user
+    container["user"] = user
+    if facts is None or facts.user is None:
         builder.ledger.imported(value.at, f"{service}.user", COPIED_FROM_IMAGE)
 
 

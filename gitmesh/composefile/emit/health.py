@@ -2,24 +2,14 @@
 
 from __future__ import annotations
 
-import re
-
 from gitmesh.composefile.analyse.analysis import Analysis
+from gitmesh.composefile.common.image_defaults import fetched_page, startup_seconds
 from gitmesh.composefile.common.ledger import UnsupportedValueError
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.service_keys import parse_seconds
 from gitmesh.composefile.emit.variables import command_without_secrets, rewritten_command_suffix
 from gitmesh.core.model.mesh import Json
-
-_URL = re.compile(
-    r"(?P<scheme>https?)://(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\])(?::(?P<port>[0-9]+))?(?P<path>/[^\s\"'|;&)?]*)?(?=$|[\s\"'|;&)])"
-)
-_SIMPLE_FETCH = re.compile(
-    r"(?:.*/)?(?:curl(?=.* (?:-[a-zA-Z]*f|--fail))|wget)\b"
-    r"(?i:(?!.*(?:-H |--header|-d |--data|--post|-X |grep|jq|-u |--user|&& (?!exit|echo))))"
-)
-"""A check that fails exactly when a page is unavailable. Without `-f`, curl accepts error pages."""
 
 
 def put_health(builder: ModuleBuilder, service: str, value: ComposeValue, container: dict[str, Json]) -> str:
@@ -38,16 +28,13 @@ def put_health(builder: ModuleBuilder, service: str, value: ComposeValue, contai
             value.at, f"{service}.healthcheck", "`retries` is not a whole number, so 3 is used"
         )
     tries = int(retries) if retries.isdecimal() else 3
-    deadline = max(
-        60, times.get("start_period", 0) + tries * (times.get("interval", 30) + times.get("timeout", 0))
-    )
     if test is None or not test.items:
         container["health"] = "image"
         if times or retries:
             why = "the image's health check is used without these timings; add `test` to import them"
             builder.ledger.left_out(value.at, f"{service}.healthcheck", why)
         return "`health`, using the image's health check"
-    within = f"{min(deadline, 3600)}s"
+    within = f"{startup_seconds(times, tries)}s"
     timing = f"; its timings only set the startup deadline, {within}" if times or retries else ""
     if request := _http_check(builder, container, test):
         container["health"] = {"http": request, "within": within}
@@ -74,16 +61,14 @@ def _http_check(
     builder: ModuleBuilder, container: dict[str, Json], test: ComposeValue
 ) -> dict[str, Json] | None:
     """Return an HTTP check if `test` only fetches a page from a published port, otherwise None."""
-    command = " ".join(each.text for each in test.items[1:])
-    found = _URL.search(command)
-    if found is None or not _SIMPLE_FETCH.match(command):
+    page = fetched_page([each.text for each in test.items[1:]])
+    if page is None:
         return None
-    number = int(found["port"] or (443 if found["scheme"] == "https" else 80))
     listens = {builder.requires[name].get("listens"): name for name in container.get("publish", ())}
-    if number not in listens:  # the node connects from outside the container
+    if page.port not in listens:  # the node connects from outside the container
         return None
-    request: dict[str, Json] = {"port": listens[number], "path": found["path"] or "/"}
-    if found["scheme"] == "https":
+    request: dict[str, Json] = {"port": listens[page.port], "path": page.path}
+    if page.is_https:
         request["https"] = True
     return request
 

@@ -13,6 +13,7 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from gitmesh.composefile.analyse.analysis import Analysis
+from gitmesh.composefile.common.image_defaults import declared_volumes
 from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.common.previous_import import was_directory
 from gitmesh.composefile.common.quoting import redact_key
@@ -129,8 +130,7 @@ def _image_volumes(analysis: Analysis, value: ComposeValue) -> list[str]:
     """Return the volume paths that a service's image declares. For databases, no registry is needed."""
     facts, image = analysis.facts(value), image_of(value)
     known = facts.content_of(image) if facts is not None and database_from_image(image) else ()
-    declared = analysis.image_config(value).get("Volumes") or ()
-    return sorted({*known, *(each.rstrip("/") for each in declared)})
+    return sorted({*known, *declared_volumes(analysis.image_config(value))})
 
 
 def _data_paths(analysis: Analysis, value: ComposeValue) -> tuple[str, ...]:

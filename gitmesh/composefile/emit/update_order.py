@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from gitmesh.composefile.common.ledger import DraftedAs
 from gitmesh.composefile.common.value import ComposeValue
@@ -32,7 +32,12 @@ def put_update_orders(builder: ModuleBuilder) -> None:
             builder.ledger.imported(at, about, "`update_config.order` is not needed for a job")
             continue
         migrations = {job: builder.jobs[job] | {"at": RELEASE} for job in _migrations_of(builder, value)}
-        if why := _why_stop_first(builder, name, builder.jobs | migrations):
+        parts = {
+            "requires": builder.requires,
+            "containers": builder.containers,
+            "jobs": builder.jobs | migrations,
+        }
+        if why := why_stop_first(parts, name, builder.analysis.release, builder.files):
             message = f"`update_config.order`: the old container stops first, because {why}"
             builder.ledger.left_out(at, about, message)
         else:
@@ -52,12 +57,14 @@ def _migrations_of(builder: ModuleBuilder, service: ComposeValue) -> Iterator[st
             yield name
 
 
-def _why_stop_first(builder: ModuleBuilder, name: str, jobs: dict[str, Json]) -> str | None:
-    parts = {"requires": builder.requires, "containers": builder.containers, "jobs": jobs}
-    module, _ = read_module("modules/draft/module.yaml", {"module": "draft", **parts}, builder.files)
+def why_stop_first(
+    parts: Mapping[str, Json], name: str, release: str, files: Mapping[str, bytes] | None = None
+) -> str | None:
+    """Return why a drafted container cannot start first in a mesh of `release`, or None if it can."""
+    module, _ = read_module("modules/draft/module.yaml", {"module": "draft", **parts}, files or {})
     if obstacle := next(start_first_obstacles(module, module.containers[name]), None):
         return f"{obstacle.cause}; to use `update: {START_FIRST}`, {obstacle.fix}"
     since = KEY_RELEASES[KeyScope.CONTAINER]["update"]
-    if not can_read(builder.analysis.release, since):
+    if not can_read(release, since):
         return f"`update` needs `gitmesh: '{since}'` in mesh.yaml"
     return None
