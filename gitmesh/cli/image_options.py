@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import click
+from msgspec import Struct
 
 from gitmesh.app.add.image_request import NONE, BackingService, ImageOptions
 from gitmesh.cli.options import Command
@@ -50,8 +51,10 @@ def pop_image_options(options: dict[str, Any]) -> ImageOptions:
     return ImageOptions(**given | {"backing": tuple(map(BackingService, given["backing"]))})
 
 
-class TerminalImagePrompter:
-    """An `ImagePrompter` that asks in the terminal."""
+class TerminalImagePrompter(Struct, frozen=True):
+    """An `ImagePrompter` that asks in the terminal. With `yes`, it skips the optional question."""
+
+    yes: bool = False
 
     def ask_port(self, exposed: Sequence[int]) -> str:
         if exposed:
@@ -60,9 +63,8 @@ class TerminalImagePrompter:
         return str(click.prompt(f"HTTP port, or `{NONE}`", default="8080"))
 
     def ask_health_path(self) -> str:
+        if self.yes:
+            return ""
         click.echo("The image has no health check. Without a page to request, only its port is checked.")
         question = "Health check path, such as /health (leave empty to skip)"
         return str(click.prompt(question, default="", show_default=False))
-
-    def ask_owner(self, user: str) -> str:
-        return str(click.prompt(f"UID:GID of the image's user `{user}`, who must own its volumes"))

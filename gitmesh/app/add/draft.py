@@ -92,6 +92,14 @@ class Addition(Struct, frozen=True):
     listener: DraftListener
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     """The values of supplied secrets, by requirement. They enable the optional ones."""
+    generated: PinnedFiles | None = None
+    """For an image, its metadata and the files of its module if that is new."""
+    command: str | None = None
+    """The command that writes those files again, for the fixes of errors."""
+
+    def select_node(self, requested: str | None) -> str:
+        """Return the node that `prepare` would choose."""
+        return self._place(requested)[2]
 
     def prepare(self, node: str | None) -> tuple[str, Checkout]:
         """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
@@ -119,13 +127,20 @@ class Addition(Struct, frozen=True):
             )
         return node, after
 
-    def _draft(self, node: str | None) -> tuple[str, Checkout]:
-        pinned = self._module_files()
+    def _place(self, node: str | None) -> tuple[Checkout, Module, str]:
+        """Return HEAD with the module's files, the module and its node."""
+        generated = self.generated or PinnedFiles({})
+        pinned = generated if generated.changes else self._module_files()
+        pinned = replace(pinned, images={**pinned.images, **generated.images})
         base = self.head.with_files({**clear_spent_allowances(self.head), **pinned.changes})
         module = self._loaded_module(base)
         node = self._select_node(base, module, pinned, node)
         if node in base.mesh.nodes:
             pinned.check_architecture(base.mesh.nodes[node])
+        return base, module, node
+
+    def _draft(self, node: str | None) -> tuple[str, Checkout]:
+        base, module, node = self._place(node)
         id_, path = f"{self.name}@{node}", f"assignments/{node}/{self.name}.yaml"
         self._check_same_environment(id_)
         if not self.head.services_running(self.source):
@@ -221,6 +236,7 @@ class Addition(Struct, frozen=True):
         self.listener.show_notes([f"{reason}, so {name} will be added too"])
         source, wishes = source_module(base, name, module), AssignOptions(environment=environment)
         provider = replace(self, name=name, source=source, head=base, wishes=wishes, secrets={})
+        provider = replace(provider, generated=None, command=None)
         return provider._draft(None if self.tree.assignments_of(name) else node)[1]
 
     def _with_secrets(self, base: Checkout, id_: str) -> Checkout:
@@ -288,7 +304,7 @@ class Addition(Struct, frozen=True):
     def _command(self) -> str:
         instance = "" if self.name == self.source else f" --instance {self.name}"
         environment = f" --environment {self.wishes.environment}" if self.wishes.environment else ""
-        return f"gitmesh add {self.source}{instance}{environment}"
+        return f"{self.command or f'gitmesh add {self.source}'}{instance}{environment}"
 
     def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
         """Return the `requested` node, the node that already has the module, or a suitable node."""

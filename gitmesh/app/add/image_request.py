@@ -51,6 +51,8 @@ class ImageRequest(Struct, frozen=True, kw_only=True):
     """The registry settings and logins for looking up `reference`. Default: the mesh's."""
     push: Callable[[], str] | None = None
     """Uploads the image and returns its digest. It runs after the last question, and before the commit."""
+    command: Sequence[str] = ()
+    """The words that repeat the request in an error's fix, without options. Default: `gitmesh add …`."""
 
 
 class ImagePrompter(Protocol):
@@ -61,6 +63,3 @@ class ImagePrompter(Protocol):
 
     def ask_health_path(self) -> str:
         """Return the path of a page that shows whether the application works, or an empty string."""
-
-    def ask_owner(self, user: str) -> str:
-        """Return `UID:GID` for the image's named user, who must own its volumes."""

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gitmesh import fsops
 from gitmesh.app.add.alerts import AlertPrompter, AlertSetup, await_test_message, is_bundled_alerts
 from gitmesh.app.add.draft import Addition, DraftListener, changed_paths
+from gitmesh.app.add.image import ImageAddition, with_digest, with_image
 from gitmesh.app.add.image_request import ImagePrompter, ImageRequest
 from gitmesh.app.add.instance import source_module
 from gitmesh.app.add.unfinished import added_node, adds_only
@@ -27,6 +28,7 @@ from gitmesh.app.publish.publisher import MeshChange, commit_without_push, publi
 from gitmesh.app.publish.pull_requests import PushedBranch, ensure_pull_request, proposed_changes
 from gitmesh.app.remote.access import Route, route_to
 from gitmesh.app.waiting.await_service import await_service
+from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.operator_clone import OperatorClone
 from gitmesh.core.model.ids import node_of
@@ -105,23 +107,20 @@ def add_service(
         return proposed
     source = source_module(tree, name, request.instance_of)
     alerts = None
-    if is_bundled_alerts(tree, source):
+    if is_bundled_alerts(tree, source) and not request.image:
         alerts = AlertSetup(name, request.wishes, request.secrets).complete(tree, alert_prompter)
         preferred = alerts.select_node(tree, request.node)
         request = replace(request, node=preferred, wishes=alerts.wishes, secrets=alerts.secrets)
-    addition = Addition(
-        name=name,
-        source=source,
-        head=head,
-        tree=tree,
-        wishes=request.wishes,
-        prompter=prompter,
-        listener=listener,
-        secrets=request.secrets,
-    )
+    addition, image = _addition(request, head, tree, listener, prompter), None
+    if request.image:
+        from_image = _image_addition(request.image, addition)
+        image = from_image.draft(image_prompter)
+        addition = replace(addition, generated=image.files, command=from_image.command)
     # Reported first, because an outdated module may be the reason why an option is rejected.
     listener.show_notes(list(update_notes(tree, [source])))
     node, after = addition.prepare(request.node)
+    if image and not head.assignments_of(name):
+        after = with_image(after, f"{name}@{node}", image.image)
     wired = list(connections(after.resolve()[0], f"{name}@{node}"))
     providers = (after.mesh.assignments[each.provider].source_module for each in wired if each.provider)
     related = (source, *providers, *bundled_consumers(after, name))
@@ -133,6 +132,9 @@ def add_service(
     ]
     listener.show_notes(notes)
     change = _confirm_change(request, base, addition, after, node, listener=listener)
+    if image and request.image and request.image.push:
+        change = replace(change, files=with_digest(change.files, image.image, request.image.push()))
+        after = after.with_files(change.files)
     added = _publish(request, base, change, node, listener)
     if added is None and alerts:
         added = _test_alerts(request, after, node, listener)
@@ -146,7 +148,42 @@ def add_service(
 
 def select_image_node(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> Node:
     """Return the node for the request's image before that is built. Pass its name on as `request.node`."""
-    raise NotImplementedError
+    assert request.image is not None
+    head, tree = open_mesh(request.folder, _update_clone(request, listener).commit), open_mesh(request.folder)
+    addition = _addition(request, head, tree, listener, prompter)
+    from_image = _image_addition(request.image, addition)
+    addition = replace(addition, generated=from_image.provisional_files(), command=from_image.command)
+    return require_node(head.mesh, addition.select_node(request.node))
+
+
+def _addition(
+    request: AddRequest,
+    head: Checkout,
+    tree: Checkout,
+    listener: AddListener,
+    prompter: AssignPrompter | None,
+) -> Addition:
+    return Addition(
+        name=request.name,
+        source=source_module(tree, request.name, request.instance_of),
+        head=head,
+        tree=tree,
+        wishes=request.wishes,
+        prompter=prompter,
+        listener=listener,
+        secrets=request.secrets,
+    )
+
+
+def _image_addition(image: ImageRequest, addition: Addition) -> ImageAddition:
+    return ImageAddition(
+        request=image,
+        name=addition.name,
+        source=addition.source,
+        head=addition.head,
+        tree=addition.tree,
+        listener=addition.listener,
+    )
 
 
 def mark_password_shown(request: AddRequest, added: AddResult) -> None:
@@ -185,7 +222,9 @@ def _find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult
             proposal = ensure_pull_request(request.folder, branch, f"Add {name}@{node}")
             resolution, refused = change.after.resolve()
             wired = [] if refused else list(connections(resolution, f"{name}@{node}"))
-            return replace(_pull_request_result(base, name, node, proposal), connections=wired)
+            found = replace(_pull_request_result(base, name, node, proposal), connections=wired)
+            kept = ["it keeps the image and the options that it was opened with"] if request.image else []
+            return replace(found, notes=[*found.notes, *kept])
     return None
 
 

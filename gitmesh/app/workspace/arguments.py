@@ -322,14 +322,16 @@ def check_instance_name(checkout: Checkout, name: str) -> None:
             "invalid instance name\n"
             "use at most 63 characters (a-z, 0-9 and `-`), start with a letter and do not end with `-`"
         )
+    if owner := name_owner(checkout, name):
+        raise UsageError(f"`{name}` is already the name of {owner}\nchoose another name for the instance")
+
+
+def name_owner(checkout: Checkout, name: str) -> str | None:
+    """Return what already has the name of a new service, or None if it is free."""
     if checkout.has_module_files(name) or name in shipped_modules():
-        owner = "a module"
-    elif existing := checkout.assignments_of(name):
-        owner = f"an instance of `{existing[0].source_module}`"
-    elif name in checkout.mesh.nodes:
-        owner = "a node"
-    elif name == RESERVED_NAME:
-        owner = "the mesh's own data"
-    else:
-        return
-    raise UsageError(f"`{name}` is already the name of {owner}\nchoose another name for the instance")
+        return "a module"
+    if existing := checkout.assignments_of(name):
+        return f"an instance of `{existing[0].source_module}`"
+    if name in checkout.mesh.nodes:
+        return "a node"
+    return "the mesh's own data" if name == RESERVED_NAME else None

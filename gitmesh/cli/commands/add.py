@@ -11,6 +11,8 @@ from typing import Any
 import click
 from msgspec import to_builtins
 
+from gitmesh.app.add.image_reference import default_service_name, is_image, split_node
+from gitmesh.app.add.image_request import ImageOptions, ImageRequest
 from gitmesh.app.add.run import AddRequest, add_service, mark_password_shown
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
@@ -22,6 +24,7 @@ from gitmesh.cli import completers
 from gitmesh.cli.add_output import TerminalAddListener, print_added, print_lines
 from gitmesh.cli.alert_prompts import TerminalAlertPrompter
 from gitmesh.cli.assign_options import TerminalPrompter, assign_options
+from gitmesh.cli.image_options import TerminalImagePrompter, image_options, pop_image_options
 from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
@@ -31,13 +34,17 @@ from gitmesh.trust.secret import Secret
 
 
 @click.command(epilog="Example: gitmesh add gitea@athens --set web.name=git.example.org")
-@click.argument("name", metavar="[NAME[@NODE]]", required=False, shell_complete=completers.addable_modules)
+@click.argument(
+    "name", metavar="[NAME[@NODE] | IMAGE]", required=False, shell_complete=completers.addable_modules
+)
 @click.option(
     "--node", shell_complete=completers.nodes, help="Node to run the service on, if several are suitable."
 )
 @click.option(
     "--instance", metavar="INSTANCE", help="Run the module under this name, with its own data and secrets."
 )
+@click.option("--name", "module", metavar="NAME", help="The name for an image. Default: its last part.")
+@image_options
 @assign_options
 @click.option(
     "--secret",
@@ -60,6 +67,7 @@ def add(
     name: str | None,
     node: str | None,
     instance: str | None,
+    module: str | None,
     secrets: tuple[str, ...],
     yes: bool,
     wait: int,
@@ -79,6 +87,10 @@ def add(
     the module, the bundled one is copied in, and skopeo pins its newest supported images. A missing
     database server is added too. In a terminal, you are prompted for missing values and secrets. Nothing is
     written until you confirm; without a terminal, pass --yes.
+
+    An argument with `/` or `:` is an IMAGE: `gitmesh add ghcr.io/example/shop:1.4 --with postgres` writes
+    modules/shop/module.yaml with the image's port, user, volumes and health check. The application receives
+    PORT and the variables of each --with, such as DATABASE_URL. For later changes, edit that file.
 
     To run a module again, on any node, name the new service: `gitmesh add wordpress --instance blog`. Other
     commands then take that name. With `--environment staging`, staging gets its own database and bucket
@@ -100,11 +112,24 @@ def add(
     Exits with 1 if the deployment fails or the wait times out.
     """
     with report_errors_as(form):
+        wanted, image = pop_image_options(options), None
+        is_for_image = module is not None or wanted != ImageOptions()
         if name is None:
-            if node or instance or secrets or yes or pr or any(options.values()):
+            if node or instance or secrets or yes or pr or is_for_image or any(options.values()):
                 raise UsageError("the module's NAME is missing", "gitmesh add  # lists the modules")
             _print_listing(list_entries(), form)
             return
+        if is_image(name):
+            reference, suffix = split_node(name)
+            image = ImageRequest(reference=reference, options=wanted)
+            name = default_service_name(reference) if module is None else module
+            name += "" if suffix is None else f"@{suffix}"
+        elif is_for_image:
+            raise UsageError(
+                f"`{name}` is read as a module, but options such as --name and --with are for images\n"
+                f"for an image, add its tag, as in {name.partition('@')[0]}:latest; "
+                "to name a module's service, pass --instance"
+            )
         name, _, node = with_node(name, node).partition("@")
         request = AddRequest(
             folder=open_mesh(repo).require_settings().folder,
@@ -117,11 +142,13 @@ def add(
             read_password=not no_password,
             pull_request=pr,
             secrets=dict(map(_read_secret_option, secrets)),
+            image=image,
         )
         interactive = is_interactive() and form == "text"
         listener = TerminalAddListener(yes=yes, interactive=interactive, err=form == "json")
         prompters = (TerminalPrompter(), TerminalAlertPrompter()) if interactive else (None, None)
-        added = add_service(request, listener, *prompters)
+        image_prompter = TerminalImagePrompter(yes) if interactive else None
+        added = add_service(request, listener, *prompters, image_prompter=image_prompter)
         print_added(added, form, listener.shown)
         mark_password_shown(request, added)
 

@@ -254,7 +254,7 @@ def test_prometheus_brings_its_spread(world, registry):
 def test_prompts_for_a_secret(world, monkeypatch):
     prepare(world)
     monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
-    monkeypatch.setattr("gitmesh.cli.commands.add.read_secret_input", lambda *_: Secret("GMCANARY-licence"))
+    monkeypatch.setattr("gitmesh.cli.add_output.read_secret_input", lambda *_: Secret("GMCANARY-licence"))
     add(world, "monitor", *ON_ATHENS)
     assert "monitor@athens.licence" in committed(world).mesh.handed
 

@@ -1,0 +1,233 @@
+"""Draft the module for `gitmesh add IMAGE`, or match the image with the module of an earlier run."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from gitmesh.app.add.draft import DraftListener
+from gitmesh.app.add.image_module import describe_module, module_document
+from gitmesh.app.add.image_reference import parse_image
+from gitmesh.app.add.image_request import NONE, ImageOptions, ImagePrompter, ImageRequest
+from gitmesh.app.add.image_settings import check_options, decide_settings
+from gitmesh.app.edits.assign import assignable_module
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.images.bundled import PinnedFiles
+from gitmesh.app.images.registry_logins import with_logins
+from gitmesh.app.images.updates import ImageLookups, select_for_tag, updated_definitions
+from gitmesh.app.workspace.arguments import name_owner
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.shipped import missing_contracts, shipped_modules
+from gitmesh.catalogue.bundled import module_path
+from gitmesh.composefile.emit.module_yaml import UnwritableModuleError, format_document
+from gitmesh.core.model.declaration import registry_of
+from gitmesh.core.model.format_keys import KeyGate
+from gitmesh.core.model.format_versions import FIRST_RELEASE
+from gitmesh.core.model.ids import NAME, module_of
+from gitmesh.core.model.image_overrides import module_with_images, pin_of
+from gitmesh.core.model.image_versions import repository, tag_of
+from gitmesh.core.model.mesh import Json, Mesh, Module, Registry
+from gitmesh.images.registry import RegistryError, RemoteImage, inspect, needs_login, why_unavailable
+from gitmesh.images.update import ImageUpdate
+from gitmesh.repo.yaml.document import read
+
+
+class ImageDraft(Struct, frozen=True):
+    """The pinned `image` of a service, and the `files` of its module if that is new."""
+
+    image: str
+    files: PinnedFiles
+
+
+class ImageAddition(Struct, frozen=True, kw_only=True):
+    """A request to run an image as the service `name` of the module `source`. Raises `CommandError`."""
+
+    request: ImageRequest
+    name: str
+    source: str
+    head: Checkout
+    tree: Checkout
+    listener: DraftListener
+
+    def draft(self, prompter: ImagePrompter | None) -> ImageDraft:
+        """Write the module, or check that the existing one is what the request asks for."""
+        image, options = parse_image(self.request.reference), self.request.options
+        check_options(options)
+        existing = self._existing_module(image)
+        running = self._running_image(image) if existing else None
+        if running and options == ImageOptions():
+            return ImageDraft(running, PinnedFiles({}))
+
+        seen = self.request.facts or self._look_up(running or image)
+        pinned = running or f"{image.partition('@')[0]}@{seen.digest}"
+        images = {image: seen}
+        if existing:
+            self._check_same_options(existing, seen)
+            return ImageDraft(pinned, PinnedFiles({}, images))
+        files = self._module_files(pinned, seen, prompter)
+        return ImageDraft(pinned, PinnedFiles(files, images))
+
+    def provisional_files(self) -> PinnedFiles:
+        """Return a module that suits the same nodes as the real one, for an image that is not built yet."""
+        image, options = parse_image(self.request.reference), self.request.options
+        check_options(options)
+        if self._existing_module(image):
+            return PinnedFiles({})
+        seen = RemoteImage(digest=f"sha256:{'1' * 64}", ports=(8080,))
+        settings = decide_settings(image, seen, options, None)
+        pinned = f"{image.partition('@')[0]}@{seen.digest}"
+        return PinnedFiles(self._files_of(module_document(self.source, pinned, settings, self._gate)))
+
+    @property
+    def command(self) -> str:
+        """Return the command that repeats this request, without the options of the assignment."""
+        request, options = self.request, self.request.options
+        given = (
+            *(("--with", each) for each in options.backing),
+            *(("--volume", each) for each in options.volumes),
+            ("--port", options.port),
+            ("--health", options.health),
+            ("--user", options.user),
+            ("--release-command", options.release_command),
+            ("--worker", options.worker),
+        )
+        start = request.command or ("gitmesh", "add", request.reference, "--name", self.source)
+        return shlex.join((*start, *(word for pair in given if pair[1] for word in pair)))
+
+    @property
+    def _gate(self) -> KeyGate:
+        named = self.head.mesh.gitmesh
+        return KeyGate(named or FIRST_RELEASE, named)
+
+    def _existing_module(self, image: str) -> Module | None:
+        """Return the module if it runs the image's repository, or None if its name is free."""
+        name = self.source
+        if not re.fullmatch(NAME, name):
+            raise UsageError(
+                "invalid service name\n"
+                "use at most 63 characters (a-z, 0-9 and `-`), start with a letter and do not end with `-`"
+            )
+        if self.tree.has_module_files(name) and name not in shipped_modules():
+            module = assignable_module(self.tree, name)
+            if _image_of(module, image):
+                return module
+        if owner := name_owner(self.tree, name) or name_owner(self.head, name):
+            how = "choose another name" + ("" if self.request.command else " with --name")
+            raise UsageError(f"`{name}` is already the name of {owner}\n{how}")
+        return None
+
+    def _running_image(self, image: str) -> str | None:
+        """Return the image of the service if it is assigned. Raises UsageError if that is another version."""
+        mesh = self.tree.mesh
+        services = [each for each in self.tree.assignments_of(self.name) if each.id not in mesh.broken]
+        running = _image_of(module_with_images(mesh, services[0]), image) if services else None
+        if running is None:
+            return None
+        if self.request.push or pin_of(image) not in (pin_of(running), tag_of(running)):
+            raise UsageError(
+                f"{self.name} already exists, with the tag {tag_of(running)}; nothing was written\n"
+                "to release this image:",
+                f"gitmesh image set {self.name} {pin_of(image)} --sync",
+            )
+        if "@" not in image:
+            note = f"{self.name} already exists, and keeps its pinned image"
+            self.listener.show_notes([f"{note}; if the tag has moved: gitmesh image pin {self.name}"])
+        return running
+
+    def _look_up(self, image: str) -> RemoteImage:
+        registries = self.request.registries
+        if registries is None:
+            registries = with_logins(self.head).registries
+        if why := why_unavailable(registries):
+            raise CommandError(f"cannot query registries: {why}", "sudo apt-get install skopeo")
+        self.listener.progress(f"looking up {image.partition('@')[0]}")
+        try:
+            seen = inspect(image, registries)
+        except RegistryError as error:
+            raise CommandError(f"{error}\nnothing was written", error.command) from None
+        self.listener.show_notes(list(_login_warnings(image, self.head.mesh, registries)))
+        return seen
+
+    def _module_files(
+        self, image: str, seen: RemoteImage, prompter: ImagePrompter | None
+    ) -> dict[str, bytes]:
+        settings = decide_settings(image, seen, self.request.options, prompter)
+        document = module_document(self.source, image, settings, self._gate)
+        self.listener.show_notes(list(describe_module(document, settings)))
+        return self._files_of(document)
+
+    def _files_of(self, document: dict[str, Json]) -> dict[str, bytes]:
+        """Return the module's file, and the contracts that the mesh lacks for it."""
+        try:
+            files = {module_path(self.source): format_document(document)}
+        except UnwritableModuleError as error:
+            raise CommandError(str(error)) from None
+        wanted = (each["module"] for each in document.get("requires", {}).values() if "module" in each)
+        return files | missing_contracts(self.head, (f"contracts/{each}.yaml" for each in wanted))
+
+    def _check_same_options(self, module: Module, seen: RemoteImage) -> None:
+        """Refuse options that would write another module, because the operator may have edited this one."""
+        if self.request.options == ImageOptions():
+            return
+        path = module.at.file
+        written = read(path, self.tree.files[path])[0]
+        application = next(iter(written["containers"].values()))
+        image, answers = application.get("image", ""), _EarlierAnswers(str(application.get("http", NONE)))
+        settings = decide_settings(image, seen, self.request.options, answers)
+        if module_document(self.source, image, settings, self._gate) != written:
+            instance = "" if self.name == self.source else f" --instance {self.name}"
+            raise UsageError(
+                f"{path} already exists, and differs from these options; nothing was written\n"
+                "edit that file instead, then run:",
+                f"gitmesh add {self.source}{instance}",
+            )
+
+
+class _EarlierAnswers(Struct, frozen=True):
+    """An `ImagePrompter` that repeats the answers in a container's `http` setting."""
+
+    http: str
+
+    def ask_port(self, exposed: Sequence[int]) -> str:
+        return self.http.partition("/")[0]
+
+    def ask_health_path(self) -> str:
+        return "".join(self.http.partition("/")[1:])
+
+
+def _image_of(module: Module, image: str) -> str | None:
+    """Return the module's image from the same repository as `image`, if it has one."""
+    images = (each.image for each in module.containers.values())
+    return next((each for each in images if repository(each) == repository(image)), None)
+
+
+def _login_warnings(image: str, mesh: Mesh, registries: Mapping[str, Registry]) -> Iterator[str]:
+    """Yield a warning if the lookup succeeded only through the operator's own login."""
+    host = registry_of(image)
+    if not mesh.registries.get(host, Registry()).has_login and needs_login(image, registries):
+        yield (
+            f"warning: the image is private, and the mesh has no login for {host}, so nodes cannot pull it\n"
+            f"add `registries: {{'{host}': {{credential: registry-login}}}}` to mesh.yaml, "
+            "then run: gitmesh hand registry-login --sync"
+        )
+
+
+def with_image(after: Checkout, id_: str, image: str) -> Checkout:
+    """Give a new service of an existing module the pinned `image`. Other services keep theirs."""
+    service = after.mesh.assignments[id_]
+    current = _image_of(module_with_images(after.mesh, service), image)
+    if current is None or pin_of(current) == pin_of(image):
+        return after
+    is_alone = len(after.services_running(service.source_module)) == 1
+    lines, _ = select_for_tag(after, module_of(id_) if is_alone else id_, image, ())
+    updates = [ImageUpdate(line, tag_of(image), image.partition("@")[2]) for line in lines]
+    return after.with_files(updated_definitions(after, ImageLookups(updates)))
+
+
+def with_digest(files: Mapping[str, bytes | None], image: str, digest: str) -> dict[str, bytes | None]:
+    """Return `files` with the pushed image's `digest` instead of the provisional one in `image`."""
+    old, new = pin_of(image).encode(), f"{tag_of(image)}@{digest}".encode()
+    return {path: blob and blob.replace(old, new) for path, blob in files.items()}

@@ -1,0 +1,160 @@
+"""The module that `gitmesh add IMAGE` derives from an image's metadata and the options."""
+
+import pytest
+
+from gitmesh.app.add.image_module import module_document
+from gitmesh.app.add.image_reference import default_service_name, parse_image, split_node
+from gitmesh.app.add.image_request import BackingService, ImageOptions
+from gitmesh.app.add.image_settings import check_options, decide_settings
+from gitmesh.app.errors import UsageError
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.core.model.format_keys import KeyGate
+from gitmesh.core.model.format_versions import V0_3, V0_4, V0_5
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.images.registry import RemoteImage
+from gitmesh.repo.load.commit import load
+from tests.template import TEMPLATE
+
+DIGEST = f"sha256:{'a' * 64}"
+IMAGE = f"ghcr.io/example/shop:1@{DIGEST}"
+
+
+def document(ports=(3000,), config=None, release=V0_5, **options):
+    seen = RemoteImage(digest=DIGEST, ports=ports, config=config or {})
+    check_options(options := ImageOptions(**options))
+    return module_document(
+        "shop", IMAGE, decide_settings(IMAGE, seen, options, None), KeyGate(release, release)
+    )
+
+
+def web(*arguments, **options):
+    return document(*arguments, **options)["containers"]["web"]
+
+
+def refusals(module, release):
+    files = {
+        "mesh.yaml": (TEMPLATE / "mesh.yaml").read_bytes().replace(V0_5.encode(), release.encode()),
+        "nodes/athens.yaml": (TEMPLATE / "nodes/athens.yaml").read_bytes(),
+        "assignments/athens/shop.yaml": b"",
+        "modules/shop/module.yaml": format_document(module),
+        **{f"contracts/{each.name}": each.read_bytes() for each in (TEMPLATE / "contracts").iterdir()},
+    }
+    mesh, refused = load(files)
+    return {each.code for each in (*refused, *resolve(mesh, Record()).refusals)} - {
+        Code.NO_PROVIDER,
+        Code.VALUE_MISSING,
+        Code.SEAT_UNHELD,
+    }
+
+
+@pytest.mark.parametrize(
+    ("argument", "name", "node"),
+    [
+        ("nginx:1.27", "nginx", None),
+        ("localhost:5000/team/my_shop:V1@athens", "my-shop", "athens"),
+        (f"example/shop@{DIGEST}", "shop", None),
+        (f"example/shop:1@{DIGEST}@athens", "shop", "athens"),
+    ],
+)
+def test_argument_names_the_service_and_node(argument, name, node):
+    reference, found = split_node(argument)
+    assert (default_service_name(reference), found) == (name, node)
+
+
+@pytest.mark.parametrize(
+    "argument", ["./compose.yaml", "gitea/", "https://example.org/a", "a/B", "a:1@sha256:0"]
+)
+def test_other_arguments_are_no_image(argument):
+    with pytest.raises(UsageError):
+        parse_image(argument)
+
+
+@pytest.mark.parametrize(
+    ("ports", "config", "port"),
+    [
+        ((22, 80, 443), {}, 80),
+        ((), {"Env": ["PORT=4000"]}, 4000),
+        ((8000, 9090), {"Env": ["PORT=9090"]}, 9090),
+        ((), {"Healthcheck": {"Test": ["CMD", "wget", "http://localhost:81"]}}, "81/"),
+        ((), {}, None),
+        ((5432,), {}, None),
+        ((8000, 9090), {"Healthcheck": {"Test": ["CMD", "wget", "http://localhost:9090"]}}, None),
+    ],
+)
+def test_port_is_never_guessed(ports, config, port):
+    if port is None:
+        with pytest.raises(UsageError):
+            web(ports, config)
+    else:
+        assert web(ports, config)["http"] == port
+
+
+def test_health_check_keeps_its_command_and_patience():
+    check = {"Test": ["CMD-SHELL", "probe ${PORT}"], "StartPeriod": 300 * 10**9}
+    assert web(config={"Healthcheck": check})["health"] == {
+        "command": ["sh", "-c", "probe $${PORT}"],
+        "within": "390s",
+    }
+    assert web(config={"Healthcheck": check}, health="/up")["health"]["http"] == {
+        "port": "http",
+        "path": "/up",
+    }
+    assert "health" not in web(config={"Healthcheck": {"Test": ["NONE"]}})
+
+
+def test_only_a_site_without_data_starts_first():
+    config = {"Volumes": {"/tmp": {}, "/a/web/": {}}}
+    kept = web(config=config, volumes=["/b/web"])
+    assert kept["mounts"] == {"/b/web": "web-2", "/a/web": "web-3"} and "update" not in kept
+    assert web(config=config, volumes=["none"])["update"] == "start-first"
+    assert document(port="none")["containers"] == {"app": {"image": IMAGE}}
+
+
+@pytest.mark.parametrize(
+    ("entrypoint", "arguments", "command", "expected"),
+    [
+        (None, ["serve"], "work --queue 'a b'", {"command": ["work", "--queue", "a b"]}),
+        (None, ["serve"], "a && b ${X}", {"command": ["sh", "-c", "a && b $${X}"]}),
+        (["docker-entrypoint.sh"], ["node", "a.js"], "node b.js", {"command": ["node", "b.js"]}),
+        (["/app"], None, "work", {"command": ["work"]}),
+        (["/usr/bin/python"], ["a.py"], "python b.py", {"entrypoint": ["python", "b.py"]}),
+        (["gunicorn", "app"], None, "celery", {"entrypoint": ["celery"]}),
+        (["gunicorn"], ["--bind=:80", "app"], "celery", {"entrypoint": ["celery"]}),
+        (["java", "-jar", "a.jar"], None, "--work", {"command": ["--work"]}),
+    ],
+)
+def test_command_does_not_start_the_application_again(entrypoint, arguments, command, expected):
+    module = document(config={"Entrypoint": entrypoint, "Cmd": arguments}, worker=command)
+    assert module["containers"]["worker"] == {"like": "web", **expected}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"port": "80:8080"},
+        {"health": "health"},
+        {"health": "/up", "port": "none"},
+        {"user": "a b"},
+        {"volumes": ["data"]},
+        {"volumes": ["/srv:/data"]},
+        {"worker": "'"},
+        {"release_command": " "},
+        {"backing": [BackingService.POSTGRES, BackingService.MARIADB]},
+    ],
+)
+def test_invalid_options_are_refused(options):
+    with pytest.raises(UsageError):
+        check_options(ImageOptions(**options))
+
+
+@pytest.mark.parametrize("release", [V0_3, V0_4, V0_5])
+def test_module_fits_the_release_of_the_mesh(release):
+    backing = [each for each in BackingService if each != "mariadb"]
+    assert not refusals(document(release=release, backing=backing, worker="work", user="node"), release)
+
+
+def test_job_with_its_own_entrypoint_needs_the_newest_release():
+    module = document(config={"Entrypoint": ["node", "a.js"]}, release_command="node b.js")
+    assert (refusals(module, V0_4), refusals(module, V0_5)) == ({Code.RELEASE_NEEDED}, set())

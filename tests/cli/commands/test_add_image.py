@@ -1,0 +1,208 @@
+"""`gitmesh add IMAGE`, with a real registry and directories as nodes."""
+
+import subprocess
+from unittest.mock import Mock
+
+import pytest
+from click.testing import CliRunner
+from msgspec.structs import replace
+
+from gitmesh.app.add.image_request import ImageOptions, ImageRequest
+from gitmesh.app.add.run import AddRequest, add_service, select_image_node
+from gitmesh.app.edits.assign import AssignOptions
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.main import cli
+from gitmesh.core.model.container_settings import configured_module
+from gitmesh.images.registry import RemoteImage
+from gitmesh.repo.yaml.document import read
+from tests.cli.commands.test_add import add, add_json, last_pushed_commit
+from tests.cli.mesh_setup import gitmesh
+from tests.images.local_registry import LOGIN, serving
+from tests.world import git
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
+SHOP = "ghcr.io/example/storefront:1.4"
+WEB = {"ExposedPorts": {"3000/tcp": {}}}
+ON_ATHENS = ("--node", "athens", "--yes")
+EVERYTHING = (
+    *("--name", "shop", "--with", "postgres", "--with", "redis"),
+    *("--release-command", "node migrate.js", "--worker", "node worker.js"),
+)
+MODULE = "modules/shop/module.yaml"
+
+
+@pytest.fixture(scope="module")
+def registry(tmp_path_factory):
+    with serving(folder := tmp_path_factory.mktemp("registry")) as found:
+        found.home = folder
+        yield found
+
+
+@pytest.fixture
+def mesh(world, registry, monkeypatch):
+    """A mesh that finds every image in the local registry, and in which `add` does not wait."""
+    monkeypatch.setenv("HOME", str(registry.home))
+    monkeypatch.setattr("gitmesh.app.add.run.await_service", Mock(return_value=None))
+    mirrors = {host: {"mirror": registry.address} for host in ("docker.io", "ghcr.io")}
+    world.edit("mesh.yaml", ["registries"], mirrors)
+    world.commit_push("Prepare")
+    return world
+
+
+def succeed(world, *words):
+    done = gitmesh(*words, "--repo", world.mesh)
+    assert done.exit_code == 0, (done.output, done.exception)
+
+
+def written(world):
+    return read(MODULE, (world.mesh / MODULE).read_bytes())[0]
+
+
+def runs(world, id_):
+    """Return the containers and jobs of a service by name, with its settings and images."""
+    resolution, refusals = open_mesh(world.mesh).resolve()
+    assert not refusals
+    module = configured_module(resolution.mesh, resolution.mesh.assignments[id_])
+    return {each.name: each for each in module.runs}
+
+
+def assert_unchanged(world, title="Prepare"):
+    assert (git(world.mesh, "status", "--short"), git(world.bare, "log", "-1", "--format=%s")) == ("", title)
+
+
+def test_variables_and_tags_reach_the_application_but_not_its_redis(mesh, registry):
+    check = {"Test": ["CMD-SHELL", "curl -f http://localhost:3000/up || exit 1"]}
+    image = {**WEB, "User": "node", "Healthcheck": check, "Entrypoint": ["node", "server.js"]}
+    digest = registry.push("example/storefront:1.4", **image)
+    newer = registry.push("example/storefront:1.5", **image)
+
+    assert add_json(mesh, f"{SHOP}@athens", *EVERYTHING, "--yes")["assignment"] == "shop@athens"
+    assert last_pushed_commit(mesh) == ["Add", "shop@athens", "assignments/athens/shop.yaml", MODULE]
+    web = written(mesh)["containers"]["web"]
+    assert (web["image"], web["user"], web["http"]) == (f"{SHOP}@{digest}", "node", "3000/up")
+    assert web["update"] == "start-first"
+
+    add(mesh, SHOP, *EVERYTHING, "--yes")
+    add(mesh, SHOP, *EVERYTHING, "--with", "bucket", "--yes", code=2)
+    add(mesh, SHOP.replace("1.4", "1.5"), "--name", "shop", "--yes", code=2)
+    assert_unchanged(mesh, "Add shop@athens")
+
+    redis = runs(mesh, "shop@athens")["redis"]
+    succeed(mesh, "set", "shop", "env.MODE=fast")
+    succeed(mesh, "image", "set", "shop", "1.5")
+    after = runs(mesh, "shop@athens")
+    assert after.pop("redis") == redis and after.keys() == {"web", "worker", "release"}
+    for each in after.values():
+        assert each.image.endswith(f":1.5@{newer}")
+        assert ({*each.env}, {*each.env_file}) == ({"PORT", "MODE"}, {"DATABASE_URL", "REDIS_URL"})
+    assert after["release"].entrypoint == (("node",), ("migrate.js",))
+
+
+@pytest.mark.system
+def test_staging_and_preview_run_their_own_tags(mesh, registry):
+    tags = {tag: registry.push(f"example/storefront:{tag}", **WEB) for tag in ("1.4", "2", "3")}
+    add(mesh, SHOP, *EVERYTHING, *ON_ATHENS)
+    staging = ("--name", "shop", "--instance", "shop-staging", "--environment", "staging")
+    add(mesh, SHOP.replace("1.4", "2"), *staging, *ON_ATHENS)
+    succeed(mesh, "preview", "shop-staging", "7", "3")
+    for name, tag in (("shop", "1.4"), ("shop-staging", "2"), ("shop-staging-pr-7", "3")):
+        images = {key: each.image for key, each in runs(mesh, f"{name}@athens").items()}
+        assert images.pop("redis").startswith("docker.io/library/redis:")
+        assert {*images.values()} == {f"ghcr.io/example/storefront:{tag}@{tags[tag]}"}
+    bindings = open_mesh(mesh.mesh).resolve()[0].bindings
+    assert bindings["shop-staging-pr-7@athens", "database"].by == "postgres-staging@athens"
+    succeed(mesh, "image", "set", "shop-staging", "3")
+    assert runs(mesh, "shop-staging@athens")["worker"].image.endswith(tags["3"])
+    mesh.commit_push()
+    mesh.deploy()
+    assert "shop-staging-pr-7@athens" in mesh.joined()["nodes/athens/declaration.json"].decode()
+
+
+def test_mistakes_write_nothing(mesh, registry):
+    registry.push("example/arm:1", ["arm64"], **WEB)
+    registry.push("example/plain:1", ["amd64"])
+    mesh.edit("nodes/athens.yaml", ["machine"], {"arch": "x86_64"})
+    mesh.commit_push("Prepare")
+    assert "gitmesh add postgres" in add(mesh, "postgres:17", *ON_ATHENS, code=2).stderr
+    assert "gitmesh add mariadb" in add(mesh, "mysql:8", *ON_ATHENS, code=2).stderr
+    for code, *words in (
+        (2, "someone:GMCANARY@example.org/shop"),
+        (2, "gitea", "--with", "redis"),
+        (2, "example/plain:1"),
+        (2, "example/plain:1", "--port", "80", "--name", "gitea"),
+        (2, "example/plain:1", "--port", "80", "--name", "sparta"),
+        (2, "example/plain:1", "--port", "80", "--name", "Shop"),
+        (1, "example/plain:2"),
+        (3, "example/arm:1"),
+        (3, "example/plain:1", "--port", "80", "--with", "mail"),
+    ):
+        add(mesh, *words, *ON_ATHENS, code=code)
+    assert_unchanged(mesh)
+
+
+def test_answers_are_kept_when_a_pull_request_is_resumed(mesh, registry, monkeypatch):
+    digest = registry.push(
+        "example/shop:1", ExposedPorts={"8000/tcp": {}, "9090/tcp": {}}, Volumes={"/srv": {}}
+    )
+    registry.push("example/shop:1", ["amd64"])
+    words = (f"example/shop:1@{digest}", "--node", "athens", "--user", "7:7")
+    with monkeypatch.context() as patch:
+        patch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
+        arguments = ["add", *words, "--pr", "--repo", str(mesh.mesh)]
+        done = CliRunner().invoke(cli, arguments, input="9090\n/ready\ny\n")
+    assert done.exit_code == 0, done.output
+    branch = add_json(mesh, *words)["pull_request"]["branch"]
+    git(mesh.bare, "update-ref", "refs/heads/main", branch)
+    assert add_json(mesh, *words)["pull_request"] is None
+    assert written(mesh)["containers"]["web"] == {
+        "image": f"docker.io/example/shop:1@{digest}",
+        "user": "7:7",
+        "http": "9090/ready",
+        "env": {"PORT": "${http:listens}"},
+        "mounts": {"/srv": "data"},
+    }
+
+
+@pytest.mark.system
+def test_warns_if_only_the_operator_can_read_the_image(mesh, tmp_path):
+    with serving(tmp_path, private=True) as private:
+        private.push("shop:1", **WEB)
+        image = f"{private.address}/shop:1"
+        add(mesh, image, *ON_ATHENS, code=1)
+        user, password = LOGIN.split(":")
+        auth = tmp_path / ".docker/config.json"
+        login = ["skopeo", "login", f"--authfile={auth}", "-u", user, "--password-stdin", private.address]
+        subprocess.run(login, input=password.encode(), check=True, capture_output=True)
+        assert "gitmesh hand registry-login" in add(mesh, image, "--node", "athens", code=2).stdout
+
+        mesh.edit("mesh.yaml", ["registries", private.address], {"credential": "registry-login"})
+        (tmp_path / "login").write_text(LOGIN)
+        succeed(mesh, "hand", "registry-login", "--file", tmp_path / "login")
+        mesh.commit_push()
+        assert "gitmesh hand" not in add(mesh, image, *ON_ATHENS).stdout
+        (tmp_path / "login").unlink()
+        auth.unlink()
+
+
+def test_caller_pushes_after_the_confirmation_and_before_the_commit(mesh):
+    provisional, pushed = (f"sha256:{each * 64}" for each in "ab")
+    push, listener = Mock(side_effect=[CommandError("denied"), pushed]), Mock()
+    image = ImageRequest(reference=SHOP, options=ImageOptions(worker="work"), push=push)
+    request = AddRequest(
+        folder=mesh.mesh, name="shop", node=None, wishes=AssignOptions(), wait_minutes=0, vault_host=None,
+        read_password=False, image=image,
+    )  # fmt: skip
+    listener.choose_node.return_value = "sparta"
+    node = select_image_node(request, listener, Mock())
+    facts = RemoteImage(digest=provisional, ports=(3000,))
+    request = replace(request, node=node.name, image=replace(image, facts=facts))
+    listener.confirm_commit.side_effect = [False, True, True]
+    for pushes in (0, 1):
+        with pytest.raises(CommandError):
+            add_service(request, listener, None)
+        assert push.call_count == pushes
+        assert_unchanged(mesh)
+    add_service(request, listener, None)
+    assert runs(mesh, "shop@sparta")["worker"].image == f"{SHOP}@{pushed}"
