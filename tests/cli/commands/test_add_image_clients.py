@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -84,16 +85,22 @@ def container(world, unit):
     described = json.loads((root / FILES / f"shop@athens/{unit}.json").read_text())
     text = (root / FILES / f"shop@athens/{unit}.environment").read_text()
     text += (root / described["env-file"][1:]).read_text() if "env-file" in described else ""
-    files = {path: (root / source[1:]).read_text() for path, source in described.get("files", {}).items()}
+    files = {path: root / source[1:] for path, source in described.get("files", {}).items()}
     return dict(line.split("=", 1) for line in text.splitlines()), files
 
 
-def run_client(world, env, script):
-    """Return whether a script succeeds with these variables and the mesh's host names."""
+def with_variables(env, script):
+    return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items()) + script
+
+
+def run_client(world, env, script, *namespaces):
+    """Return whether a script succeeds with only these variables, and with the mesh's host names."""
     hosts = world.folder / "hosts"
-    hosts.write_text(f"{ADDRESS} athens.hellas.internal\n")
-    command = ["unshare", "--mount", "sh", "-ec", f"mount --bind {hosts} /etc/hosts; {script}"]
-    return subprocess.run(command, env={"PATH": os.environ["PATH"], **env}, check=False).returncode == 0
+    hosts.write_text(f"{ADDRESS} athens.hellas.internal redis\n")
+    script = with_variables(env, f"mount --bind {hosts} /etc/hosts; cd {world.folder}; {script}")
+    command = ["unshare", "--mount", *namespaces, "sh", "-e"]
+    done = subprocess.run(command, input=script.encode(), env={"PATH": os.environ["PATH"]}, check=False)
+    return done.returncode == 0
 
 
 def assert_follows_rotation(world, backing, requirement, works):
@@ -106,7 +113,7 @@ def assert_follows_rotation(world, backing, requirement, works):
     succeed(world, "rotate", f"shop.{requirement}")
     settle(world, 7)
     second = container(world, "app")
-    assert second == container(world, "worker") == container(world, "release.job")
+    assert second[0] == container(world, "worker")[0] == container(world, "release.job")[0]
     assert works(*second) and not works(*first)
 
 
@@ -146,15 +153,13 @@ def test_bucket(mesh):
 
 def test_redis(mesh):
     def works(env, _):
-        (mesh.folder / "redis.conf").write_text(container(mesh, "redis")[1]["/etc/redis.conf"])
+        settings = container(mesh, "redis")[1]["/etc/redis.conf"]
         script = (
-            "ip link set lo up; redis-server redis.conf > log & trap 'kill $!; wait' EXIT; "
+            f"ip link set lo up; rm -f log; redis-server {settings} > log & trap 'kill $!; wait' EXIT; "
             "until grep -qs 'Ready to accept' log; do kill -0 $!; sleep 0.05; done; "
             'test "$(redis-cli -u "$REDIS_URL" SET any-key 1)" = OK'
         )
-        (mesh.folder / "names").write_text("127.0.0.1 redis\n")
-        script = f"cd {mesh.folder}; rm -f log; mount --bind names /etc/hosts; {script}"
-        return run_client(mesh, env | {"SCRIPT": script}, 'unshare --net sh -ec "$SCRIPT"')
+        return run_client(mesh, env, script, "--net")
 
     assert_follows_rotation(mesh, "redis", "queue-key", works)
 
@@ -171,12 +176,13 @@ def test_mail(mesh, monkeypatch):
                 yield ContainerShell(root, inside, "/tmp")
 
         def works(env, files):
-            for path, text in (files | {"/message": "Subject: Hello\n\nText\n"}).items():
-                relay.write(path[1:], text)
+            for path, source in files.items():
+                relay.write(path[1:], source.read_text())
+            relay.write("message", "Subject: Hello\n\nText\n")
             curl = 'curl -sS --crlf -T /message --mail-from "$SMTP_FROM" --mail-rcpt grace@example.com'
             parts = '--user "$SMTP_USER:$SMTP_PASSWORD" "smtps://$SMTP_HOST:$SMTP_PORT"'
-            script = f'{curl} "$SMTP_URL" && {curl} {parts}'
-            return relay.run("env", *map("=".join, env.items()), "sh", "-c", script).status == 0
+            relay.write("client", with_variables(env, f'{curl} "$SMTP_URL" && {curl} {parts}'))
+            return relay.run("sh", "/client").status == 0
 
         monkeypatch.setattr(FilesRuntime, "enter", enter)
         values = "{server: smtp.example.org, user: mesh, sender: mesh, domain: example.org}"
