@@ -31,7 +31,7 @@ QUOTED = re.compile(r"`(gitmesh [^`\n]+)`")
 """A command in prose."""
 LINE = re.compile(r"^(?:\s*\$ |\s*run: |\s*= fix: (?:.*: )?|)(?:sudo )?(gitmesh [a-z].*)$", re.MULTILINE)
 """A command in a code block, a workflow or a suggested fix."""
-ENDS = {"|", "||", "&&", ">", "#", ";", "&"}
+ENDS = {"|", "||", "&&", ">", "#", ";", "&", "\\"}
 
 
 def commands_in_docs() -> Iterator[tuple[str, str]]:
@@ -75,7 +75,7 @@ def _literal_text(node: ast.AST) -> str:
 def command_error(said: str) -> str | None:
     """Return why a command line is invalid, or None. Arguments and option values may be omitted."""
     words = []
-    for word in said.replace("…", " ").split()[1:]:
+    for word in re.findall(r"'[^']*'|\S+", said.replace("…", " "))[1:]:
         if word in ENDS:
             break
         words.append(word.strip("[](),;.'\"").rstrip(":"))
