@@ -49,7 +49,8 @@ class ImageLine(Struct, frozen=True, kw_only=True):
     maintained: Mapping[str, str] = {}
     """The last day on which the makers maintain each series, in ISO format."""
     is_sidecar: bool = False
-    """Whether it sets `sidecar`, or its `versions` differ from those of the application."""
+    """Whether its `versions` differ from those of the module's first container, the application."""
+    sets_sidecar: bool = False
     deployed: tuple[str, ...] = ()
     """The recorded versions of its assignments' data, which lag behind an undeployed update."""
     assignment: Assignment | None = None
@@ -195,9 +196,7 @@ def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageL
     """
     whole = merge_patch(base, document)
     containers = _as_mapping(_as_mapping(whole).get("containers"))
-    application = next(
-        (each for each in map(_as_mapping, containers.values()) if not each.get("sidecar")), {}
-    )
+    application = _as_mapping(next(iter(containers.values()), None))
     for kind in ("containers", "jobs"):
         for name, each in _as_mapping(_as_mapping(document).get(kind)).items():
             if isinstance(image := _as_mapping(each).get("image"), str):
@@ -213,8 +212,8 @@ def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageL
                     mounted=mounted,
                     versions=_parse_range(part.get("versions")),
                     maintained=_parse_maintained(part.get("maintained")),
-                    is_sidecar=bool(part.get("sidecar"))
-                    or part.get("versions") != application.get("versions"),
+                    is_sidecar=part.get("versions") != application.get("versions"),
+                    sets_sidecar=bool(part.get("sidecar")),
                 )
 
 

@@ -99,7 +99,7 @@ def select_for_tag(
     if not (name or containers):
         module = service.source_module if service else module_of(target)
         named = [each for each in lines if each.repository.endswith(f"/{module}")]
-        lines = named or [each for each in lines if not each.is_sidecar] or lines
+        lines = named or [each for each in lines if not each.sets_sidecar] or lines
     table = "".join(f"\n  {each.keys[1]}: {each.repository}:{each.tag}" for each in known)
     if not lines or {*containers} - {each.keys[1] for each in lines}:
         problem = f"`{target}` defines no such image or container; available:{table or ' none'}"
