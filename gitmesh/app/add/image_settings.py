@@ -59,9 +59,7 @@ def check_options(options: ImageOptions) -> None:
     if options.user is not None and schema_problem({"user": options.user}):
         raise UsageError("--user expects USER or USER:GROUP, such as 1000:1000")
     for path in options.volumes:
-        if path != NONE and (
-            not path.strip("/") or ":" in path or schema_problem({"mounts": {path: "data"}})
-        ):
+        if path != NONE and not _is_mountable(path):
             raise UsageError(
                 "--volume expects a directory in the container, such as /data\n"
                 "to choose its place on the node, also pass --place data=PATH"
@@ -97,12 +95,24 @@ def decide_settings(
         health_path=path,
         health_command=command,
         startup_seconds=startup_seconds(times, check.get("Retries") or 3) if check else 0,
-        user=options.user or default_user(facts, seen),
+        user=options.user or _image_user(facts, seen),
         volumes=_choose_volumes(image, options.volumes, facts, seen),
         backing=[each for each in BackingService if each in options.backing],
         release=_start_settings(_split_command("--release-command", options.release_command), seen),
         worker=_start_settings(_split_command("--worker", options.worker), seen),
     )
+
+
+def _is_mountable(path: str) -> bool:
+    """Return whether a directory can be kept at `path`. podman reads options after a colon."""
+    return bool(path.strip("/")) and ":" not in path and not schema_problem({"mounts": {path: "data"}})
+
+
+def _image_user(facts: ImageFacts | None, seen: RemoteImage) -> str | None:
+    user = default_user(facts, seen)
+    if user and schema_problem({"user": user}):
+        raise UsageError("a module cannot name the image's user\npass its IDs with --user, such as 1000:1000")
+    return user
 
 
 def _parse_port(text: str) -> int:
@@ -168,7 +178,12 @@ def _choose_volumes(
     """Return the directories to keep. Caches end with their container, which allows start-first updates."""
     declared = [each for each in declared_volumes(seen.config) if not is_cache(*each.split("/"))]
     own = () if NONE in given else (*(facts.content_of(image) if facts else ()), *declared)
-    paths = (str(PurePosixPath("/", each)) for each in (*given, *own) if each != NONE)
+    paths = [str(PurePosixPath("/", each)) for each in (*given, *own) if each != NONE]
+    if unusable := [each for each in paths if not _is_mountable(each)]:
+        raise UsageError(
+            f"the image's volume {unusable[0]!r} cannot be mounted\n"
+            f"pass --volume {NONE}, and --volume PATH for each directory to keep"
+        )
     return list(dict.fromkeys(paths))
 
 
@@ -192,6 +207,8 @@ def _start_settings(words: Sequence[str], seen: RemoteImage) -> dict[str, Sequen
         return {}
     if not entrypoint or words[0].startswith("-"):
         return {"command": words}
-    is_repeated = PurePosixPath(words[0]).name == PurePosixPath(entrypoint[0]).name
-    is_complete = arguments[0].startswith("-") if arguments else len(entrypoint) > 1
-    return {"entrypoint" if is_repeated or is_complete else "command": words}
+    program = PurePosixPath(entrypoint[0]).name
+    if words[0] == program:  # an image without a shell often keeps it outside PATH
+        return {"entrypoint": [entrypoint[0], *words[1:]]}
+    is_application = not arguments or arguments[0].startswith("-")
+    return {"entrypoint" if is_application or PurePosixPath(words[0]).name == program else "command": words}

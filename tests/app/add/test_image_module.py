@@ -15,6 +15,8 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.load.commit import load
+from gitmesh.repo.load.module import read_module
+from gitmesh.repo.yaml.document import read
 from tests.template import TEMPLATE
 
 DIGEST = f"sha256:{'a' * 64}"
@@ -104,6 +106,32 @@ def test_health_check_keeps_its_command_and_patience():
     assert "health" not in web(config={"Healthcheck": {"Test": ["NONE"]}})
 
 
+@pytest.mark.parametrize(
+    "text", ["${database:url}", "$${database:url}", "$$${a}", "a\nprivileged: true", "'\"{"]
+)
+def test_text_of_an_image_stays_literal(text):
+    config = {"Healthcheck": {"Test": ["CMD", "probe", text]}, "Entrypoint": [f"/{text}/app"]}
+    blob = format_document(document(config=config, worker="app work"))
+    module, refused = read_module("modules/shop/module.yaml", read("module.yaml", blob)[0], {})
+    assert not refused
+    assert list(module.containers["web"].health["command"]) == ["probe", text]
+    assert "".join(module.containers["worker"].entrypoint[0]) == f"/{text}/app"
+
+
+@pytest.mark.parametrize("path", ["/", "/a:b,c", "/${a:b}", "/a/../b", "/a\nb"])
+def test_unusable_volume_of_an_image_needs_an_option(path):
+    with pytest.raises(UsageError):
+        web(config={"Volumes": {path: {}}})
+    assert "mounts" not in web(config={"Volumes": {path: {}}}, volumes=["none"])
+
+
+def test_unusable_user_of_an_image_needs_an_option():
+    seen = RemoteImage(digest=DIGEST, ports=(80,), user="${UID}")
+    with pytest.raises(UsageError):
+        decide_settings(IMAGE, seen, ImageOptions(), None)
+    assert decide_settings(IMAGE, seen, ImageOptions(user="7"), None).user == "7"
+
+
 def test_only_a_site_without_data_starts_first():
     config = {"Volumes": {"/tmp": {}, "/a/web/": {}}}
     kept = web(config=config, volumes=["/b/web"])
@@ -118,8 +146,10 @@ def test_only_a_site_without_data_starts_first():
         (None, ["serve"], "work --queue 'a b'", {"command": ["work", "--queue", "a b"]}),
         (None, ["serve"], "a && b ${X}", {"command": ["sh", "-c", "a && b $${X}"]}),
         (["docker-entrypoint.sh"], ["node", "a.js"], "node b.js", {"command": ["node", "b.js"]}),
-        (["/app"], None, "work", {"command": ["work"]}),
-        (["/usr/bin/python"], ["a.py"], "python b.py", {"entrypoint": ["python", "b.py"]}),
+        (["/app"], ["serve"], "work", {"command": ["work"]}),
+        (["/server"], None, "/worker", {"entrypoint": ["/worker"]}),
+        (["./start.sh"], None, "celery worker", {"entrypoint": ["celery", "worker"]}),
+        (["/nodejs/bin/node"], ["a.js"], "node b.js", {"entrypoint": ["/nodejs/bin/node", "b.js"]}),
         (["gunicorn", "app"], None, "celery", {"entrypoint": ["celery"]}),
         (["gunicorn"], ["--bind=:80", "app"], "celery", {"entrypoint": ["celery"]}),
         (["java", "-jar", "a.jar"], None, "--work", {"command": ["--work"]}),
