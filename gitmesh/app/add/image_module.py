@@ -14,8 +14,8 @@ from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.emit.update_order import why_stop_first
 from gitmesh.core.model.declaration import START_FIRST
 from gitmesh.core.model.format_keys import KeyGate, KeyScope
-from gitmesh.core.model.format_versions import V0_4, can_read
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.format_versions import V0_2, V0_4, can_read
+from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.schedule import RELEASE
 from gitmesh.repo.load.http_shorthand import PORT, ROUTE
 from gitmesh.repo.yaml.document import read
@@ -88,7 +88,7 @@ def module_document(name: str, image: str, settings: ImageSettings, gate: KeyGat
     after = {"after": [_REDIS]} if BackingService.REDIS in settings.backing else {}
 
     main = "web" if settings.port else "app"
-    containers = {main: _application(image, settings, wirings, mounts) | after}
+    containers = {main: _application(image, settings, wirings, mounts, gate) | after}
     if settings.worker:
         containers["worker"] = {"like": main, **_escaped_commands(settings.worker)}
     if after:
@@ -122,15 +122,18 @@ def describe_module(document: Mapping[str, Json], settings: ImageSettings) -> It
 
 
 def _application(
-    image: str, settings: ImageSettings, wirings: Sequence[Wiring], mounts: Mapping[str, str]
+    image: str, settings: ImageSettings, wirings: Sequence[Wiring], mounts: Mapping[str, str], gate: KeyGate
 ) -> dict[str, Json]:
     env = {"PORT": f"${{{PORT}:listens}}"} if settings.port else {}
     env |= {key: value for each in wirings for key, value in each.env.items()}
     secrets = {key: value for each in wirings for key, value in each.secrets.items()}
     env_file = {"reason": "The application reads its settings from variables.", "env": secrets}
+    # Secret files would belong to root, because a name has no known ID.
+    has_named_user = settings.user and not settings.user.replace(":", "").isdecimal()
     container = {
         "image": image,
         "user": settings.user,
+        "reads-as": ANYBODY if has_named_user and can_read(gate.formats, V0_2) else None,
         "http": f"{settings.port}{settings.health_path}" if settings.health_path else settings.port,
         "health": _explicit_health(settings),
         "env": env,
