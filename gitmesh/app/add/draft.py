@@ -24,6 +24,7 @@ from gitmesh.app.edits.assign import (
     draft_assignment,
 )
 from gitmesh.app.edits.assignment_draft import set_default_names
+from gitmesh.app.edits.assignment_edits import set_values
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.app.images.bundled import (
     PinnedFiles,
@@ -33,6 +34,7 @@ from gitmesh.app.images.bundled import (
     refresh_unused_copy,
 )
 from gitmesh.app.keys.hand import hand_secret
+from gitmesh.app.keys.secret_variable import set_secret_variable
 from gitmesh.app.workspace.arguments import check_node_exists, describe_setting
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, reads_current_definitions, shipped_modules
@@ -91,7 +93,7 @@ class Addition(Struct, frozen=True):
     prompter: AssignPrompter | None
     listener: DraftListener
     secrets: Mapping[str, Secret] = field(default_factory=dict)
-    """The values of supplied secrets, by requirement. They enable the optional ones."""
+    """The values of supplied secrets, by requirement or setting. They enable optional requirements."""
     generated: PinnedFiles | None = None
     """For an image, its metadata and the files of its module if that is new."""
     command: str | None = None
@@ -148,7 +150,8 @@ class Addition(Struct, frozen=True):
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
         if id_ not in self.head.mesh.assignments or self.wishes != AssignOptions() or self.secrets:
             wishes = self.wishes if id_ in base.mesh.assignments else self._with_defaults(base, module, node)
-            enabled = [name for name in self.secrets if _supplied_requirement(module, name).optional]
+            required = (name for name in self.secrets if not _is_setting(name))
+            enabled = [name for name in required if _supplied_requirement(module, name).optional]
             wishes = replace(wishes, uses=(*wishes.uses, *enabled))
             draft, _ = draft_assignment(base, module, node, wishes)
             for contract in sorted(set(_unprovided(draft.after(), id_).values())):
@@ -162,7 +165,10 @@ class Addition(Struct, frozen=True):
                 self.listener.show_notes(omitted_setting_notes(draft.after().mesh, id_))
             self.listener.show_notes(complete_assignment(draft, module, id_, self.prompter))
             base = draft.after()
-        return node, self._with_secrets(base, id_)
+        base = self._with_secrets(base, id_)
+        for key in filter(_is_setting, self.secrets):
+            base = _with_secret_setting(base, id_, key, self.secrets[key])
+        return node, base
 
     def _environment(self, node: str) -> str:
         return self.wishes.environment or default_environment(self.tree, self.name, node)
@@ -306,6 +312,11 @@ class Addition(Struct, frozen=True):
         environment = f" --environment {self.wishes.environment}" if self.wishes.environment else ""
         return f"{self.command or f'gitmesh add {self.source}'}{instance}{environment}"
 
+    def _input_flags(self, *values: str) -> str:
+        """Return the --set and --secret options, without which a repeated command would lose its input."""
+        plain = (f" --set {shlex.quote(each)}" for each in (*self.wishes.values, *values))
+        return "".join((*plain, *(f" --secret {key}=FILE" for key in self.secrets)))
+
     def _select_node(self, base: Checkout, module: Module, pinned: PinnedFiles, requested: str | None) -> str:
         """Return the `requested` node, the node that already has the module, or a suitable node."""
         nodes = base.mesh.nodes
@@ -350,15 +361,14 @@ class Addition(Struct, frozen=True):
             answers = f"{self._command} --node NODE  # shows the fixes for that node"
             raise RefusedError(f"no node can run {self.name}:{table}", answers)
         if suitable[1:] and self.prompter is None:
-            command = f"{self._command} --node {suitable[0]}"
+            command = f"{self._command} --node {suitable[0]}{self._input_flags()}"
             raise UsageError(f"several nodes can run {self.name}:{table}", command)
         return self.listener.choose_node(self.name, suitable, why_not)
 
     def _refusal_error(self, after: Checkout, id_: str, refusals: Sequence[Refusal]) -> RefusedError:
         """Return an error for the refusals. Suggest --set, because `gitmesh set` has no file to edit yet."""
         missing = [e for e in refusals if e.code is Code.VALUE_MISSING and e.subject.startswith(f"{id_}.")]
-        values = (*self.wishes.values, *(f"{each.subject.removeprefix(f'{id_}.')}=VALUE" for each in missing))
-        flags = "".join(f" --set {shlex.quote(each)}" for each in values)
+        flags = self._input_flags(*(f"{each.subject.removeprefix(f'{id_}.')}=VALUE" for each in missing))
         again = f"{self._command} --node {id_.partition('@')[2]}{flags}" if missing else None
         if all(each in missing or each.code is Code.HANDED_MISSING for each in refusals) and (
             missing or _missing_secrets(after, id_)
@@ -394,13 +404,25 @@ def _unprovided(after: Checkout, id_: str) -> dict[str, str]:
     }
 
 
+def _is_setting(key: str) -> bool:
+    """Return whether a supplied secret is for a key such as `env.NAME`. No requirement has a dot."""
+    return "." in key
+
+
+def _with_secret_setting(base: Checkout, id_: str, key: str, value: Secret) -> Checkout:
+    """Encrypt the value and refer to it, as `gitmesh set --secret` does."""
+    edit = set_secret_variable(base, id_, key, lambda each: set_values(base, id_, {key: each}), lambda: value)
+    return base.with_files(edit.changes)
+
+
 def _supplied_requirement(module: Module, name: str) -> Requirement:
     """Return the requirement for a secret that the operator supplies, or raise UsageError."""
     supplied = {key: each for key, each in module.requires.items() if _is_supplied(each)}
     if name not in supplied:
         known = ", ".join(supplied) or "none"
         raise UsageError(
-            f"`{name}` is not a secret that you supply\nsuch secrets of `{module.name}`: {known}"
+            f"`{name}` is not a secret that you supply\nsuch secrets of `{module.name}`: {known}\n"
+            "for an environment variable, pass --secret env.NAME=FILE"
         )
     return supplied[name]
 

@@ -51,7 +51,7 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     instance_of: str | None = None
     """The module to run, if `name` is a named instance."""
     secrets: Mapping[str, Secret] = field(default_factory=dict)
-    """The values of supplied secrets, by requirement."""
+    """The values of supplied secrets, by requirement or by a key such as `env.NAME`."""
     image: ImageRequest | None = None
     """The image from which to write the module `instance_of` or `name`, unless the mesh has that module."""
 

@@ -14,7 +14,10 @@ from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.model.refusal import At, Fix, Refusal
 from gitmesh.repo.yaml.document import read
 
-_OMIT = Fix("first run the command again without this value, so that the service is assigned")
+_OMIT = Fix(
+    "first run the command again without this value, so that the service is assigned; "
+    "`gitmesh add` takes a secret variable as --secret env.NAME=FILE"
+)
 _OVERRIDE = Fix(f"if it is not a secret, edit the file, commit it with git, and run `{COMMIT_AND_SYNC}`")
 
 

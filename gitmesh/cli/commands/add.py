@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,6 @@ from gitmesh.app.add.image_request import ImageOptions, ImageRequest
 from gitmesh.app.add.run import AddRequest, add_service, mark_password_shown
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import UsageError
-from gitmesh.app.keys.hand import read_secret_file, strip_newline
 from gitmesh.app.names import with_node
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.catalogue.listing import Entry, list_entries
@@ -30,7 +28,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.screen import stdout_screen
 from gitmesh.cli.pr_option import implied_sync_option
-from gitmesh.trust.secret import Secret
+from gitmesh.cli.secret_option import read_secret_options, secret_option
 
 
 @click.command(epilog="Example: gitmesh add gitea@athens --set web.name=git.example.org")
@@ -46,13 +44,7 @@ from gitmesh.trust.secret import Secret
 @click.option("--name", "module", metavar="NAME", help="The name for an image. Default: its last part.")
 @image_options
 @assign_options
-@click.option(
-    "--secret",
-    "secrets",
-    multiple=True,
-    metavar="REQUIREMENT=FILE",
-    help="Supply a secret from a file, without its final newline. It is encrypted for the vault.",
-)
+@secret_option
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @wait_option("the service to respond")
 @click.option("--on", metavar="HOST", help="SSH address of the vault node, for reading the initial password.")
@@ -90,7 +82,8 @@ def add(
 
     An argument with `/` or `:` is an IMAGE: `gitmesh add ghcr.io/example/shop:1.4 --with postgres` writes
     modules/shop/module.yaml with the image's port, user, volumes and health check. The application receives
-    PORT and the variables of each --with, such as DATABASE_URL. For later changes, edit that file.
+    PORT and the variables of each --with, such as DATABASE_URL. Pass others with `--set env.NAME=VALUE` or
+    `--secret env.NAME=FILE`. For later changes, edit that file.
 
     To run a module again, on any node, name the new service: `gitmesh add wordpress --instance blog`. Other
     commands then take that name. With `--environment staging`, staging gets its own database and bucket
@@ -141,7 +134,7 @@ def add(
             vault_host=on,
             read_password=not no_password,
             pull_request=pr,
-            secrets=dict(map(_read_secret_option, secrets)),
+            secrets=read_secret_options(secrets),
             image=image,
         )
         interactive = is_interactive() and form == "text"
@@ -151,14 +144,6 @@ def add(
         added = add_service(request, listener, *prompters, image_prompter=image_prompter)
         print_added(added, form, listener.shown)
         mark_password_shown(request, added)
-
-
-def _read_secret_option(option: str) -> tuple[str, Secret]:
-    """Read the file of a --secret option. Errors do not quote it, because it may be the secret itself."""
-    name, _, file = option.partition("=")
-    if not (name.replace("-", "").isalnum() and os.access(file, os.R_OK)) or Path(file).is_dir():
-        raise UsageError("--secret expects REQUIREMENT=FILE, where FILE is a readable file with the value")
-    return name, strip_newline(read_secret_file(Path(file)))
 
 
 def _print_listing(entries: Sequence[Entry], form: str) -> None:

@@ -11,9 +11,12 @@ from gitmesh.app.add.image_request import ImageOptions, ImageRequest
 from gitmesh.app.add.run import AddRequest, add_service, select_image_node
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.errors import CommandError
+from gitmesh.app.images.updates import select_for_tag
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
+from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.core.model.container_settings import configured_module
+from gitmesh.core.model.mesh import ANYBODY
 from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.yaml.document import read
 from tests.cli.commands.test_add import add, add_json, last_pushed_commit
@@ -98,6 +101,37 @@ def test_variables_and_tags_reach_the_application_but_not_its_redis(mesh, regist
         assert each.image.endswith(f":1.5@{newer}")
         assert ({*each.env}, {*each.env_file}) == ({"PORT", "MODE"}, {"DATABASE_URL", "REDIS_URL"})
     assert after["release"].entrypoint == (("node",), ("migrate.js",))
+
+
+def test_first_command_supplies_plain_and_secret_variables(mesh, registry, tmp_path):
+    registry.push("example/storefront:1.4", **WEB, User="node")
+    (key := tmp_path / "key").write_text("GMCANARY-$#'\n")
+    words = (SHOP, "--name", "shop", "--worker", "work", "--set", "env.MEDIA=/srv/media", *ON_ATHENS)
+    for mistake in (f"env.PORT={key}", f"other.env.KEY={key}", f"KEY={key}", "env.KEY=GMCANARY"):
+        assert "GMCANARY" not in add(mesh, *words, "--secret", mistake, code=2).output
+    assert_unchanged(mesh)
+
+    secrets = ("--secret", f"env.SECRET_KEY={key}", "--secret", f"worker.env.TOKEN_FILE={key}")
+    done = add(mesh, *words, *secrets)
+    assert "GMCANARY" not in done.output + git(mesh.bare, "show", "main")
+    assert_unchanged(mesh, "Add shop@athens")
+    web, worker = runs(mesh, "shop@athens").values()
+    assert ({*web.env}, {*worker.env} - {*web.env}) == ({"PORT", "MEDIA"}, {"TOKEN_FILE"})
+    assert {*web.env_file} == {*worker.env_file} == {"SECRET_KEY"}
+    assert worker.reads_as == ANYBODY
+
+    key.write_text("corrected")
+    add(mesh, *words, *secrets[:2])
+    assert last_pushed_commit(mesh) == ["Configure", "shop@athens", "handed/shop-athens-secret-key.yaml"]
+    key.unlink()
+
+
+def test_bare_tag_skips_only_declared_sidecars(mesh):
+    image = f"{SHOP}@sha256:{'a' * 64}"
+    containers = {"web": {"image": image, "versions": {"from": "1", "to": "1"}}, "worker": {"image": image}}
+    files = {MODULE: format_document({"module": "shop", "containers": containers})}
+    lines, _ = select_for_tag(open_mesh(mesh.mesh).with_files(files), "shop", "1.5", ())
+    assert [each.keys[1] for each in lines] == ["web", "worker"]
 
 
 @pytest.mark.system

@@ -1,0 +1,38 @@
+"""The option that supplies the secrets of a new service."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+import click
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.hand import read_secret_file, strip_newline
+from gitmesh.trust.secret import Secret
+
+secret_option = click.option(
+    "--secret",
+    "secrets",
+    multiple=True,
+    metavar="KEY=FILE",
+    help="Supply a requirement's secret or env.NAME from a file, without its final newline. "
+    "It is encrypted for the vault.",
+)
+
+
+def read_secret_options(options: Iterable[str]) -> dict[str, Secret]:
+    """Read the files of --secret options. Errors do not quote an option, which may be the secret itself."""
+    secrets = {}
+    for option in options:
+        key, _, file = option.partition("=")
+        is_key = re.fullmatch(r"[A-Za-z0-9-]+(\.[\w.-]+)?", key)
+        if not (is_key and os.access(file, os.R_OK)) or Path(file).is_dir():
+            raise UsageError(
+                "--secret expects REQUIREMENT=FILE or env.NAME=FILE, "
+                "where FILE is a readable file with the value"
+            )
+        secrets[key] = strip_newline(read_secret_file(Path(file)))
+    return secrets
