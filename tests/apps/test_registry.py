@@ -104,6 +104,17 @@ def test_clean_up_keeps_needed_and_recent_images(registry):
     assert is_stored(registry, push_image(push, "v1", "unused"))
 
 
+def test_proposed_image_stays_until_its_pull_request_has_ended(registry):
+    push = log_in(registry, "push")
+    still_open, ended = (push_image(push, f"proposed-{key}", key) for key in ("a1", "b2"))
+    marker = push_image(push, "closed-b2", "later")
+    registry.exec("registry", *AGE_IMAGES.split())
+
+    assert clean(registry) == 0
+    assert [is_stored(registry, each) for each in (still_open, ended, marker)] == [True, False, False]
+    assert push.get(f"{SHOP}/tags/list").json()["tags"] == ["proposed-a1"]
+
+
 def test_images_outlive_a_removed_service(registry):
     push = log_in(registry, "push")
     stateless, restorable = (push_image(push, each, each) for each in ("stateless", "restorable"))

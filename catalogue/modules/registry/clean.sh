@@ -1,5 +1,5 @@
 #!/bin/sh
-# Delete the images that the mesh has not needed, and that nobody has pushed, recently.
+# Delete the images that no pull request proposes, and that nobody has needed or pushed recently.
 #
 # Images are kept by digest, because the push login can move any tag. The registry's API cannot list untagged
 # images, so this script unlinks manifests in the storage, and leaves their layers to the garbage collector.
@@ -54,6 +54,19 @@ find_manifests() {
     find "$store/repositories" -type f -path '*/_manifests/revisions/sha256/*/link' "$@"
 }
 
+# `gitmesh release` tags the image of a pull request as proposed-KEY, and adds closed-KEY once that has ended.
+print_proposed_images() {
+    find "$store/repositories" -type d -path '*/_manifests/tags/closed-*' -prune > closed
+    while read -r tag; do
+        proposal=${tag%/*}/proposed-${tag##*/closed-}
+        [ ! -d "$proposal" ] || rm -rf "$proposal" "$tag"
+    done < closed
+    find "$store/repositories" -type f -path '*/_manifests/tags/proposed-*/current/link' > proposed
+    while read -r link; do
+        print_digests "$link"
+    done < proposed
+}
+
 [ -d "$store/repositories" ] && [ -d "$store/blobs" ] || exit 0
 cd "$(mktemp -d -p /dev/shm)"
 
@@ -85,6 +98,7 @@ find_manifests -mtime "-$((keep_days + list_days))" > recent
 print_digests manifests > stored
 sort -u -o stored stored
 print_digests /opt/mesh/deployed recent > found
+print_proposed_images >> found
 [ ! -d "$data/backed-up" ] || print_digests -r "$data/backed-up" >> found
 if [ -d "$data/deployed" ]; then
     find "$data/deployed" -type f -mtime "+$keep_days" -exec rm {} +
