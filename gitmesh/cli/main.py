@@ -24,6 +24,7 @@ COMMANDS = {
     "Get started": {
         "start": "gitmesh.cli.commands.start:start",
         "add": "gitmesh.cli.commands.add:add",
+        "release": "gitmesh.cli.commands.release:release",
         "import": "gitmesh.cli.commands.import_:import_",
         "init": "gitmesh.cli.commands.init:init",
         "forge": "gitmesh.cli.commands.forge:forge",
@@ -103,6 +104,7 @@ COMMANDS = {
 EVERYDAY = {
     "start": "Set up a new mesh on a Debian or Ubuntu server.",
     "add": "Deploy a service, or list the available ones.",
+    "release": "Build a Dockerfile, push its image and deploy it.",
     "status": "Show the mesh's health, problems and suggested fixes.",
     "list": "List services with their state, URL and version.",
     "logs": "Show a service's logs or requests.",
@@ -144,6 +146,7 @@ KEEP_PRIVATE = frozenset(
         "hand",
         "reveal",
         "add",
+        "release",
         "show",
         "top",
         "exec",

@@ -151,10 +151,14 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     # Without --raw, skopeo drops the health check. The first manifest format has no raw configuration.
     raw = () if index.get("schemaVersion") == 1 else ("--raw",)
     document = _parse_response(name, _query_registry(build, registries, "inspect", "--config", *raw))
+    return describe_image(digest, document, sorted(builds) or [str(document.get("architecture"))])
+
+
+def describe_image(digest: str, document: Mapping[str, Json], architectures: Sequence[str]) -> RemoteImage:
+    """Return the metadata in an image's configuration document."""
     config = document.get("config") or {}
     ports = [each.partition("/") for each in config.get("ExposedPorts") or {}]
     numbers = sorted(int(number) for number, _, kind in ports if number.isdecimal() and kind in ("", "tcp"))
-    architectures = sorted(builds) or [str(document.get("architecture"))]
     return RemoteImage(
         digest=digest,
         user=str(config.get("User") or ""),
@@ -237,7 +241,7 @@ def _query_registry(
             why = (
                 f"{host} needs a login; `gitmesh reveal {spec.assignment}.read` shows the password of `read`"
             )
-        elif login is not None:
+        elif login is not None and spec.credential:
             why += f"; the mesh's credential `{spec.credential}` was also rejected"
         elif spec.credential is not None:
             # A clone alone must not give access to the mesh's secrets.

@@ -389,10 +389,15 @@ def _copied_setting_warnings(line: ImageLine, old: Json, new: Json) -> list[str]
     return found
 
 
+def image_architecture(machine: str) -> str:
+    """Return the name that registries use for the output of `uname -m`."""
+    return _ARCHITECTURES.get(machine, machine)
+
+
 def architecture_mismatch(image: str, seen: RemoteImage, node: Node) -> str:
     """Return why the image cannot run on `node`, or "" if it can or an architecture is unknown."""
     arch = node.machine.get("arch")
-    if arch is None or not seen.architectures or _ARCHITECTURES.get(arch, arch) in seen.architectures:
+    if arch is None or not seen.architectures or image_architecture(arch) in seen.architectures:
         return ""
     return f"{image} is built only for {', '.join(seen.architectures)}, but {node.name} is {arch}"
 

@@ -12,6 +12,9 @@ from gitmesh.app.ci_files.generate import TEMPLATES, render_template
 from tools.generated_scripts.script import Script
 
 _VALUES = {
+    "arguments": "shop . --target=web",
+    "branch": "main",
+    "forge": "github",
     "mesh": "ops/hellas",
     "service": "shop-staging",
     "services": "shop-staging blog-staging",

@@ -10,6 +10,8 @@ from gitmesh.core.model.mesh import Assignment, Module, ProviderKind, Registry, 
 ROUTE, PORT = "web", "http"
 NODE_LOGIN = "node"
 """The read-only user of all nodes, and the requirement that holds its password."""
+PUSH_LOGIN, PUSH_SECRET = "push", "admin"
+"""The user who can add images, and the requirement that holds its password."""
 REQUIRED_CONTRACTS = {ROUTE: "route", PORT: "port", NODE_LOGIN: "secret"}
 """The requirements through which nodes reach a registry."""
 

@@ -14,6 +14,7 @@ from gitmesh.app.nodes.install import Survey
 from gitmesh.app.nodes.preflight import FirstMachine
 from gitmesh.app.recover.plan import RecoverOptions, RecoveryPlan
 from gitmesh.app.recover.stages import MeshRecovery
+from gitmesh.app.release.engine import BuiltImage
 from gitmesh.app.remote.access import Route
 from gitmesh.app.roles.domain_change import ChangeDomainStep
 from gitmesh.app.waiting.await_deployment import Outcome
@@ -23,6 +24,7 @@ from gitmesh.cli.output.sync import SyncOutput
 from gitmesh.core.model.backup import Point
 from gitmesh.core.model.format_versions import V0_4
 from gitmesh.deploy.remote_state import newest_root
+from gitmesh.images.registry import RemoteImage
 from gitmesh.trust.keys import SigningKey
 from tests.forge.mock_forges import TOKEN, running_mock
 from tests.world import World, git
@@ -36,6 +38,7 @@ containers:
     image: docker.io/library/notes:1.0@sha256:{"a" * 64}
     mounts: {{/data: data}}
 """
+SHOP = f"module: shop\ncontainers:\n  shop:\n    image: ghcr.io/example/shop:1@sha256:{'a' * 64}\n"
 ASSIGNMENT = "assignments/athens/notes.yaml"
 HOST_KEY = "127.0.0.1 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIPwxhv95+8XFqwtfwICe7S0o8bWKR24t+j+FFlrTYJ9I"
 
@@ -48,6 +51,8 @@ def build_mesh(folder):
     world.write("assignments/delphi/gitmesh-controller.yaml", "holds: [mesh-controller]\n")
     for name in ("notes", "wiki"):
         world.write(f"modules/{name}/module.yaml", NOTES.replace("notes", name))
+    world.write("modules/shop/module.yaml", SHOP)
+    world.write("assignments/athens/shop.yaml", "")
     world.write(ASSIGNMENT, "values:\n  env.GREETING: hello\n")
     world.commit_push()
     assert not world.deploy().refusals
@@ -101,6 +106,16 @@ class Attempt:
     def add(self):
         self.patch("gitmesh.app.add.run.await_service", Mock())
         return self.gitmesh(f"add wiki@athens --set env.URL={self.value} --yes")
+
+    def release(self):
+        seen, engine = RemoteImage(digest=f"sha256:{'b' * 64}"), Mock()
+        engine.build.return_value, engine.push.return_value = BuiltImage("b", "local-b", seen), seen.digest
+        self.patch("gitmesh.app.release.run.find_engine", lambda _: engine)
+        self.patch("gitmesh.images.registry.SKOPEO", "true")
+        self.patch("gitmesh.images.registry.inspect", lambda *_: seen)
+        (source := self.world.folder / "source").mkdir(exist_ok=True)
+        (source / "Dockerfile").touch()
+        return self.gitmesh(f"release shop {source} --arch=amd64")
 
     def backup_enable(self, port=1):
         self.patch("gitmesh.app.backup.enable.check_storage", Mock())
@@ -192,6 +207,7 @@ COMMANDS = [
     PublishingCommand("set_pr", ASSIGNMENT, 0, takes_value=True, resumes_commits=False),
     PublishingCommand("sync_commit", ASSIGNMENT, 75, takes_value=True, resumes_commits=False),
     PublishingCommand("add", "assignments/athens/wiki.yaml", 0, takes_value=True),
+    PublishingCommand("release", "modules/shop/module.yaml", 75, resumes_commits=False),
     PublishingCommand("backup_enable", "mesh.yaml", 0),
     PublishingCommand("restore", ASSIGNMENT, 0),
     PublishingCommand("upgrade", "mesh.yaml", 75),

@@ -1,0 +1,1 @@
+"""Build an application's image from source, push it and deploy it."""

@@ -1,0 +1,163 @@
+"""Build and push an image with the workstation's podman or Docker, whose output goes to standard error."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.release.push_login import CI_VARIABLES, private_config
+from gitmesh.app.release.source import BuildSource
+from gitmesh.core.model.declaration import registry_of
+from gitmesh.images.registry import RemoteImage, describe_image
+from gitmesh.images.update import image_architecture
+from gitmesh.trust.secret import Secret
+
+ENGINES = ("docker", "podman")
+"""In the order of preference. A Dockerfile may rely on Docker's extensions and default registry."""
+_STDERR = 2
+_PROBE_SECONDS = 30
+_PUSHED_DIGEST = re.compile(r"digest: (sha256:[0-9a-f]{64})")
+_EMULATORS = Path("/proc/sys/fs/binfmt_misc")
+_QEMU_NAMES = {"amd64": "x86_64", "arm64": "aarch64"}
+
+
+class BuiltImage(Struct, frozen=True):
+    """An image in the engine's storage. The digest in its `facts` is its ID, not that of a registry."""
+
+    id: str
+    tag: str
+    facts: RemoteImage
+
+
+class BuildEngine(Struct, frozen=True):
+    """The program `name`, one of `ENGINES`. Its methods raise CommandError."""
+
+    name: str
+
+    def build(self, source: BuildSource, service: str, architecture: str) -> BuiltImage:
+        """Build with the operator's own configuration and logins, and without the push login."""
+        local_name = f"localhost/gitmesh/{service}:{source.label}"
+        options = [f"--platform=linux/{architecture}", f"--file={source.dockerfile}", f"--tag={local_name}"]
+        options += [f"--build-arg={each}" for each in source.arguments]
+        if source.stage:
+            options.append(f"--target={source.stage}")
+        if self.name == "podman":
+            options.append("--format=docker")  # the default format drops HEALTHCHECK and SHELL
+        # An attestation has the time of its build, so an unchanged image would get a new digest.
+        settings = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **_environment()}
+        if self._run(["build", *options, str(source.folder)], settings, stdout=_STDERR).returncode:
+            raise _build_error(architecture)
+
+        (document,) = json.loads(self._output("image", "inspect", local_name))
+        if document["Architecture"] != architecture:
+            raise CommandError(
+                f"the build produced an image for {document['Architecture']}, but the node needs "
+                f"{architecture}; nothing was pushed\n"
+                f"use a base image that exists for {architecture}, and no --platform in the last FROM"
+            )
+        image_id = document["Id"].removeprefix("sha256:")
+        config = document["Config"]
+        if health := document.get("Healthcheck"):  # podman lists it beside the configuration
+            config["Healthcheck"] = health
+        facts = describe_image(f"sha256:{image_id}", {"config": config}, [architecture])
+        return BuiltImage(image_id, source.tag(image_id), facts)
+
+    def push(self, image: BuiltImage, reference: str, login: Secret | None) -> str:
+        """Push to `REPOSITORY:TAG`, and return the digest that the engine uploaded."""
+        host = registry_of(reference)
+        with private_config(host, login) as folder:
+            if self.name == "podman":
+                digest = self._push_with_podman(image, reference, folder, has_login=login is not None)
+            else:
+                digest = self._push_with_docker(image, reference, folder, has_login=login is not None)
+        if digest is None:
+            authorities = f"/etc/{'containers' if self.name == 'podman' else 'docker'}/certs.d/{host}/ca.crt"
+            raise CommandError(
+                f"{self.name} could not push {reference}; see its error above\n"
+                f"if the registry's certificate has a private authority, save that as {authorities}",
+                None if login else f"{self.name} login {host}",
+            )
+        return digest
+
+    def _push_with_podman(
+        self, image: BuiltImage, reference: str, folder: Path, *, has_login: bool
+    ) -> str | None:
+        digest_file = folder / "pushed-digest"
+        options = [f"--digestfile={digest_file}", *[f"--authfile={folder / 'config.json'}"] * has_login]
+        done = self._run(["push", *options, image.id, reference], _environment(), stdout=_STDERR)
+        return None if done.returncode else digest_file.read_text().strip()
+
+    def _push_with_docker(
+        self, image: BuiltImage, reference: str, folder: Path, *, has_login: bool
+    ) -> str | None:
+        self._output("tag", image.id, reference)
+        settings = _environment()
+        if has_login:
+            settings["DOCKER_CONFIG"] = str(folder)
+            settings.pop("DOCKER_AUTH_CONFIG", None)
+        done = self._run(["push", reference], settings, stdout=subprocess.PIPE)
+        digests = _PUSHED_DIGEST.findall(done.stdout)
+        return digests[-1] if digests and not done.returncode else None
+
+    def _output(self, *arguments: str) -> str:
+        done = self._run(arguments, _environment(), stdout=subprocess.PIPE)
+        if done.returncode:
+            raise CommandError(f"{self.name} cannot find the image that it built; see its error above")
+        return done.stdout
+
+    def _run(
+        self, arguments: Sequence[str], settings: Mapping[str, str], *, stdout: int
+    ) -> subprocess.CompletedProcess[str]:
+        command = [self.name, *arguments]
+        return subprocess.run(command, env=settings, stdout=stdout, errors="replace", check=False)
+
+
+def find_engine(requested: str | None) -> BuildEngine:
+    """Return the requested engine, or else the first one that works. Raises CommandError."""
+    problems = []
+    for name in [requested] if requested else ENGINES:
+        if shutil.which(name) is None:
+            problems.append(f"{name} is not installed")
+            continue
+        try:
+            probe = subprocess.run(
+                [name, "version"], capture_output=True, errors="replace", timeout=_PROBE_SECONDS, check=False
+            )
+        except subprocess.TimeoutExpired:
+            problems.append(f"{name} does not respond")
+            continue
+        if probe.returncode == 0:
+            # The package podman-docker installs podman under both names.
+            return BuildEngine("podman" if re.match(r"Client:\s+Podman", probe.stdout) else name)
+        cause = probe.stderr.strip().rpartition("\n")[2]
+        problems.append(f"{name} does not work: {cause}")
+    listed = "".join(f"\n  {each}" for each in problems)
+    raise CommandError(f"cannot build on this machine:{listed}\ninstall or start podman or Docker")
+
+
+def _environment() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if name not in CI_VARIABLES}
+
+
+def _build_error(architecture: str) -> CommandError:
+    problem = "the build failed, so nothing was pushed or deployed; see the error above"
+    own = image_architecture(platform.machine())
+    emulator = _EMULATORS / f"qemu-{_QEMU_NAMES.get(architecture, architecture)}"
+    if own == architecture or emulator.exists():
+        return CommandError(problem)
+    needs = f"{problem}\nthis machine is {own} and the node is {architecture}, so RUN steps need emulation"
+    if sys.platform == "linux":
+        return CommandError(f"{needs}, which is not installed", "sudo apt-get install qemu-user-static")
+    return CommandError(
+        f"{needs}\nafter `exec format error`, enable Rosetta or QEMU in the engine's virtual machine"
+    )

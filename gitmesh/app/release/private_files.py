@@ -1,0 +1,109 @@
+"""Find the `.env` files and git histories that a build could copy into its image."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.release.source import BuildSource
+from gitmesh.core.model.wording import first_and_more
+
+_PRIVATE = re.compile(r"\.git|\.env(?!.*\.(example|sample|template|dist)$)(\..+)?")
+_DEPENDENCIES = ("node_modules", ".venv")
+_GLOB_PART = re.compile(r"\*\*/?|\[[^\]]+\]|\\.|.")
+_GLOB_MEANINGS = {"**/": "(.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
+_COPY = re.compile(r"^\s*(?:COPY|ADD)\s+(.*)", re.IGNORECASE | re.MULTILINE)
+
+
+class _IgnoreRule(Struct, frozen=True):
+    pattern: str
+    is_exception: bool
+
+
+def private_file_warning(source: BuildSource, engine: str) -> str | None:
+    """Return a warning if the Dockerfile copies private files that the engine's ignore file lets through."""
+    ignore_file = _find_ignore_file(source, engine)
+    rules = _read_rules(ignore_file) if ignore_file.is_file() else []
+    copied = _copied_patterns(source.dockerfile.read_text(errors="replace"))
+    exposed = [
+        path
+        for path in _private_paths(source.folder, rules)
+        if any(_matches(pattern, path) for pattern in copied)
+    ]
+    if not exposed:
+        return None
+    patterns = sorted({f"`**/{posixpath.basename(path)}`" for path in exposed})
+    return (
+        f"{first_and_more(exposed)} could enter the image, where anyone who can pull it can read secrets; "
+        f"add {' and '.join(patterns)} to {ignore_file}"
+    )
+
+
+def _find_ignore_file(source: BuildSource, engine: str) -> Path:
+    """Return the one file that the engine reads, or the one to create."""
+    names = (".containerignore", ".dockerignore") if engine == "podman" else (".dockerignore",)
+    candidates = [Path(f"{source.dockerfile}{name}") for name in names]
+    candidates += [source.folder / name for name in names]
+    return next((each for each in candidates if each.is_file()), candidates[-1])
+
+
+def _read_rules(file: Path) -> list[_IgnoreRule]:
+    lines = file.read_text("utf-8-sig", errors="replace").splitlines()
+    texts = [line.strip() for line in lines if line.strip() and not line.startswith("#")]
+    return [_IgnoreRule(_normalise(text.removeprefix("!").strip()), text.startswith("!")) for text in texts]
+
+
+def _copied_patterns(dockerfile: str) -> list[str]:
+    """Return the sources of COPY and ADD in all stages. In doubt, the result matches everything."""
+    if "type=bind" in dockerfile:
+        return ["**"]
+    patterns = []
+    for arguments in _COPY.findall(re.sub(r"\\\s*\n(\s*#.*\n)*", " ", dockerfile)):
+        if "--from=" not in arguments:
+            words = [word.strip('[]",') for word in arguments.split() if not word.startswith("--")]
+            patterns += [_normalise(word) for word in words[:-1] if word]
+    return ["**" if each in ("", ".") or "$" in each else each for each in patterns]
+
+
+def _private_paths(context: Path, rules: Sequence[_IgnoreRule]) -> Iterator[str]:
+    """Yield the private paths that the engine receives, relative to the build context."""
+    has_exceptions = any(rule.is_exception for rule in rules)
+    for folder, subfolders, files in os.walk(context):
+        paths = {name: Path(folder, name).relative_to(context).as_posix() for name in (*subfolders, *files)}
+        private = sorted(filter(_PRIVATE.fullmatch, paths))
+        yield from (paths[name] for name in private if not _is_ignored(paths[name], rules))
+        subfolders[:] = [
+            name
+            for name in sorted(subfolders)
+            if name not in (*private, *_DEPENDENCIES)
+            if has_exceptions or not _is_ignored(paths[name], rules)
+        ]
+
+
+def _is_ignored(path: str, rules: Sequence[_IgnoreRule]) -> bool:
+    """Apply the last matching rule. Unlike in .gitignore, every pattern starts at the context's root."""
+    return next((not rule.is_exception for rule in reversed(rules) if _matches(rule.pattern, path)), False)
+
+
+def _matches(pattern: str, path: str) -> bool:
+    """Return whether the pattern matches the path or one of its parent directories."""
+    expression = "".join(map(_translate, _GLOB_PART.findall(pattern)))
+    try:
+        return re.fullmatch(f"{expression}(/.*)?", path) is not None
+    except re.error:  # the engine reports an invalid pattern
+        return False
+
+
+def _translate(part: str) -> str:
+    if part.startswith("[") and part.endswith("]"):
+        return part
+    return _GLOB_MEANINGS.get(part) or re.escape(part[-1])
+
+
+def _normalise(pattern: str) -> str:
+    return posixpath.normpath(pattern).lstrip("/")

@@ -1,0 +1,317 @@
+"""Release from source: build and push an image, then pin it in an existing service or add a new one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from gitmesh.app.add.image_request import ImageOptions, ImageRequest
+from gitmesh.app.add.run import AddListener, AddResult, add_service, select_image_node
+from gitmesh.app.edits.assign import AssignOptions
+from gitmesh.app.edits.save_edits import write_changes
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.images.bundled import update_notes
+from gitmesh.app.images.registry_logins import with_logins
+from gitmesh.app.images.updates import look_up_images, open_for_images, updated_definitions
+from gitmesh.app.log import warn
+from gitmesh.app.nodes.site import Site
+from gitmesh.app.publish.base import Base, prepare_clone
+from gitmesh.app.publish.publisher import MeshChange, publish, require_separable
+from gitmesh.app.publish.pull_requests import PushedBranch
+from gitmesh.app.release.engine import BuildEngine, BuiltImage, find_engine
+from gitmesh.app.release.private_files import private_file_warning
+from gitmesh.app.release.proposals import mark_proposal
+from gitmesh.app.release.push_login import find_push_login
+from gitmesh.app.release.request import ReleaseRequest, ReleaseResult
+from gitmesh.app.release.source import remember_mesh
+from gitmesh.app.release.target import (
+    build_architecture,
+    default_repository,
+    pin_owners,
+    released_lines,
+    released_services,
+)
+from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.core.model.declaration import registry_of
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Assignment, Node, Registry
+from gitmesh.core.model.wording import first_and_more
+from gitmesh.images.registry import why_unavailable
+from gitmesh.images.update import ImageLine, set_image
+from gitmesh.report.safe import safe
+from gitmesh.trust.secret import Secret
+
+_REGISTRY = "registry"
+
+
+def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseResult:
+    """Build, push and publish. The mesh changes only after the build and the push. Raises CommandError."""
+    service = request.service
+    release = _Release(request, listener, find_engine(request.engine), OperatorClone(service.folder))
+    base, head = release.update_clone()
+    remember_mesh(request.source, service.name, service.folder)
+    if services := released_services(head, service.name, service.node):
+        result = release.update_services(base, head, services)
+    else:
+        result = release.create_service()
+    return replace(result, warnings=release.warnings)
+
+
+class _Upload(Struct):
+    """The push of an image to a repository. `checkout` can query that repository with the same login."""
+
+    engine: BuildEngine
+    repository: str
+    login: Secret | None
+    checkout: Checkout
+    pushed: str | None = None
+
+    @classmethod
+    def to(cls, repository: str, engine: BuildEngine, checkout: Checkout) -> _Upload:
+        host = registry_of(repository)
+        login = find_push_login(checkout, host)
+        mesh = with_logins(checkout, {host: login} if login else {})
+        return cls(engine, repository, login, replace(checkout, mesh=mesh))
+
+    def push(self, image: BuiltImage, listener: AddListener) -> str:
+        listener.progress(f"pushing {self.repository}:{image.tag}")
+        digest = self.push_tag(image, image.tag)
+        self.pushed = f"{self.repository}:{image.tag}@{digest}"
+        return digest
+
+    def push_tag(self, image: BuiltImage, tag: str) -> str:
+        return self.engine.push(image, f"{self.repository}:{tag}", self.login)
+
+    def require_lookups(self) -> None:
+        if why := why_unavailable(self.checkout.mesh.registries):
+            raise CommandError(f"cannot verify a pushed image: {why}", "sudo apt-get install skopeo")
+
+
+class _Release(Struct, frozen=True):
+    request: ReleaseRequest
+    listener: AddListener
+    engine: BuildEngine
+    clone: OperatorClone
+    warnings: list[str] = field(default_factory=list)
+
+    def update_clone(self) -> tuple[Base, Checkout]:
+        base = prepare_clone(self.clone, pull_request=self.request.service.pull_request)
+        return base, open_mesh(self.clone.folder, base.commit).require_settings()
+
+    def update_services(self, base: Base, head: Checkout, services: Sequence[Assignment]) -> ReleaseResult:
+        """Give existing services the new image. Whatever can fail early is checked before the build."""
+        request, ids = self.request, [each.id for each in services]
+        self._check_options(services)
+        lines = self._lines(head, pin_owners(head, services))
+        edited = {line.assignment.at.file if line.assignment else line.file for line in lines}
+        require_separable(base, MeshChange("", {path: head.files[path] for path in edited}))
+        upload = _Upload.to(lines[0].repository, self.engine, head)
+        upload.require_lookups()
+
+        image = self._build(head, [require_node(head.mesh, each.node) for each in services])
+        digest = upload.push(image, self.listener)
+
+        base, head = self.update_clone()  # main may have changed during the build
+        services = [each for each in head.mesh.assignments.values() if each.id in ids]
+        if len(services) != len(ids):
+            raise CommandError(f"{request.service.name} was moved or removed during the build", "git log")
+        changes = self._pin(head, self._lines(head, pin_owners(head, services)), upload, image.tag, digest)
+        title = f"Release {request.service.name} {image.tag}"
+        proposal = publish(base, MeshChange(title, changes, pull_request=request.service.pull_request))
+        if proposal:
+            self._keep_proposed(upload, image, proposal)
+        elif changes:
+            self.listener.pushed(title)
+        resolution = head.resolve()[0]
+        return ReleaseResult(
+            services=ids,
+            image=upload.pushed,
+            is_changed=bool(changes),
+            addresses=[site.url for each in ids if (site := Site.of(resolution, each))],
+            pull_request=proposal,
+        )
+
+    def create_service(self) -> ReleaseResult:
+        """Add the service, with a module that the operator wrote or one that follows from the image."""
+        request, tree = self.request, open_for_images(self.clone.folder)
+        self._check_creation(tree)
+        repository = self._first_repository(tree)
+        node = self._select_node(tree, repository)
+        image = self._build(tree, [node])
+
+        if waiting := self._provide_registry(tree, repository, node):
+            return ReleaseResult(added=waiting, pull_request=waiting.pull_request)
+        tree = open_for_images(self.clone.folder)
+        repository = self._first_repository(tree)
+        assert repository is not None
+        upload = _Upload.to(repository, self.engine, tree)
+
+        added = self._add(tree, node, upload, image)
+        if upload.pushed is None:
+            self._warn("this build was not released, because the service is already proposed")
+        elif added.pull_request:
+            self._keep_proposed(upload, image, added.pull_request)
+        return ReleaseResult(
+            services=[f"{request.service.name}@{node.name}"],
+            image=upload.pushed,
+            addresses=[added.address] if added.address else [],
+            pull_request=added.pull_request,
+            added=added,
+        )
+
+    def _first_repository(self, tree: Checkout) -> str | None:
+        """Return a new service's repository, or None if it belongs in a registry that is not added yet."""
+        if tree.has_module_files(self.request.module):
+            return self._lines(tree, [self.request.module])[0].repository
+        return self.request.repository or default_repository(tree.mesh, self.request.module)
+
+    def _select_node(self, tree: Checkout, repository: str | None) -> Node:
+        request, nodes = self.request, tree.mesh.nodes
+        if tree.has_module_files(request.module):  # it cannot be resolved while its image has no digest
+            if request.service.node is None and len(nodes) != 1:
+                raise UsageError(f"pass --node with one of {first_and_more(sorted(nodes))}")
+            return require_node(tree.mesh, request.service.node or min(nodes))
+        wanted = self._image_request(repository or f"{_REGISTRY}.invalid/{request.module}")
+        return select_image_node(replace(request.service, image=wanted), self.listener, request.prompter)
+
+    def _add(self, tree: Checkout, node: Node, upload: _Upload, image: BuiltImage) -> AddResult:
+        request, service = self.request, replace(self.request.service, node=node.name)
+        host = registry_of(upload.repository)
+        if not tree.mesh.registries.get(host, Registry()).has_login:
+            note = f"nodes have no login for {host}; for a private image, see `gitmesh help update-images`"
+            self.listener.show_notes([note])
+        if tree.has_module_files(request.module):
+            self._warn_about_unused(request.image_options != ImageOptions())
+            upload.require_lookups()
+            digest = upload.push(image, self.listener)
+            lines = self._lines(tree, [request.module])
+            write_changes(tree, self._pin(tree, lines, upload, image.tag, digest))
+        else:
+            wanted = self._image_request(f"{upload.repository}:{image.tag}")
+            push = partial(upload.push, image, self.listener)
+            service = replace(service, image=replace(wanted, facts=image.facts, push=push))
+        return add_service(service, self.listener, request.prompter, image_prompter=request.image_prompter)
+
+    def _image_request(self, reference: str) -> ImageRequest:
+        request, here = self.request, Path.cwd()
+        command = ["gitmesh", "release", request.module, *request.build_words(here)]
+        if not here.is_relative_to(self.clone.folder):
+            command.append(f"--repo={self.clone.folder}")
+        return ImageRequest(reference=reference, options=request.image_options, command=command)
+
+    def _check_options(self, services: Sequence[Assignment]) -> None:
+        """Accept the options of the first release again, unless they show that another service is meant."""
+        request = self.request
+        wishes = request.service.wishes
+        for each in services:
+            if wishes.environment not in (None, each.environment):
+                module, environment = each.source_module, wishes.environment
+                raise UsageError(
+                    f"{each.id} runs in `{each.environment}`, not in `{wishes.environment}`\n"
+                    "pass the name of the service in that environment, or create one:",
+                    f"gitmesh add {module} --instance {module}-{environment} --environment {environment}",
+                )
+            if request.service.instance_of not in (None, each.source_module):
+                raise UsageError(f"{each.id} runs the module {each.source_module}, not {request.module}")
+            if each.stopped:
+                self._warn(f"{each.id} is stopped, and runs this release after `gitmesh resume {each.id}`")
+        has_wishes = replace(wishes, environment=None) != AssignOptions()
+        self._warn_about_unused(has_wishes or request.image_options != ImageOptions())
+
+    def _warn_about_unused(self, has_options: bool) -> None:
+        if has_options:
+            self._warn(
+                f"{self.request.module} already exists, so options such as --with and --set have no effect; "
+                "use `gitmesh set`, or edit its module"
+            )
+
+    def _check_creation(self, tree: Checkout) -> None:
+        request, name = self.request, self.request.service.name
+        committed = open_mesh(self.clone.folder, "HEAD", like=tree)
+        if others := sorted(each.id for each in committed.services_running(request.module)):
+            instance = f" --instance {name}" * (name != request.module)
+            wished = request.service.wishes.environment
+            environment = f" --environment {wished}" if wished else ""
+            raise UsageError(
+                f"{name} does not exist, and its module already runs as {others[0]}\n"
+                f"add it with the module's image, then run `gitmesh release {name}`",
+                f"gitmesh add {request.module}{instance}{environment}",
+            )
+        known = sorted({each.module for each in tree.mesh.assignments.values()} - {name})
+        problem = f"the mesh has no service `{name}` yet{did_you_mean(name, known)}"
+        if not (request.is_confirmed or request.prompter):
+            raise UsageError(f"{problem}\nto create it without a terminal, pass --yes")
+        self.listener.show_notes([problem])
+
+    def _provide_registry(self, tree: Checkout, repository: str | None, node: Node) -> AddResult | None:
+        """Add the mesh's registry if it is needed and not deployed. Return the result unless it then runs."""
+        if repository is None:
+            id_ = f"{_REGISTRY}@{node.name}"
+            note = "the image needs a registry, so the mesh's own is added first; for another, pass --image"
+            self.listener.show_notes([note])
+        else:
+            id_ = tree.mesh.registries.get(registry_of(repository), Registry()).assignment or ""
+            if not id_ or id_ in tree.record.assignments:
+                return None
+        request = replace(
+            self.request.service,
+            name=module_of(id_),
+            node=node_of(id_),
+            instance_of=None,
+            wishes=AssignOptions(),
+        )
+        added = add_service(request, self.listener, self.request.prompter)
+        if added.result == "running":
+            return None
+        steps = ["gitmesh approve"] * (added.result == "awaits-approval")
+        return replace(added, next=[*steps, "gitmesh release …  # the same command, once the registry runs"])
+
+    def _lines(self, checkout: Checkout, owners: Sequence[str]) -> list[ImageLine]:
+        return released_lines(checkout, owners, self.request.repository, self.request.containers)
+
+    def _build(self, checkout: Checkout, nodes: Sequence[Node]) -> BuiltImage:
+        source = self.request.source
+        architecture = build_architecture(checkout, nodes, self.request.architecture)
+        for warning in filter(None, (source.git_warning(), private_file_warning(source, self.engine.name))):
+            self._warn(warning)
+        self.listener.progress(
+            f"building {source.dockerfile} for linux/{architecture} with {self.engine.name}"
+        )
+        return self.engine.build(source, self.request.service.name, architecture)
+
+    def _pin(
+        self, checkout: Checkout, lines: Sequence[ImageLine], upload: _Upload, tag: str, digest: str
+    ) -> dict[str, bytes]:
+        """Return the files that pin the pushed digest, once the registry confirms it."""
+        with_login = replace(
+            checkout, mesh=replace(checkout.mesh, registries=upload.checkout.mesh.registries)
+        )
+        found = look_up_images(with_login, lines, partial(set_image, tag=tag, digest=digest), lambda _: None)
+        if found.errors:
+            _, error = found.errors[0]
+            raise CommandError(
+                f"cannot verify the pushed image, so it was not deployed: {error}", error.command
+            )
+        for update in found.updates:
+            for text in (*update.stale, *update.risks.values()):
+                self._warn(f"{update.line.owner}.{update.line.keys[1]}: {text}")
+        return updated_definitions(checkout, found)
+
+    def _keep_proposed(self, upload: _Upload, image: BuiltImage, proposal: PushedBranch) -> None:
+        registries = upload.checkout.mesh.registries
+        if id_ := registries.get(registry_of(upload.repository), Registry()).assignment:
+            push_tag = partial(upload.push_tag, image)
+            mark_proposal(self.clone, proposal.branch, upload.repository, registries, push_tag)
+            for note in update_notes(upload.checkout, [module_of(id_)]):
+                self._warn(f"an older registry module deletes unmerged images after `keep-days`: {note}")
+
+    def _warn(self, text: str) -> None:
+        if text not in self.warnings:
+            self.warnings.append(text)
+            warn(safe(f"warning: {text}"))

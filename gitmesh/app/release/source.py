@@ -1,0 +1,102 @@
+"""The directory that a release builds, its state in git, and the mesh to which it belongs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.log import warn
+from gitmesh.app.workspace.checkout import find_enclosing_mesh, find_mesh_folder
+from gitmesh.app.workspace.local_git import git_output, has_uncommitted
+from gitmesh.report.safe import safe
+
+_DOCKERFILES = ("Dockerfile", "Containerfile")
+_HASH_LENGTH = 8
+
+
+class BuildSource(Struct, frozen=True, kw_only=True):
+    """The build context `folder` and its build options. `commit` is None if git tracks nothing there."""
+
+    folder: Path
+    dockerfile: Path
+    stage: str | None
+    arguments: Sequence[str]
+    commit: str | None
+    is_uncommitted: bool
+
+    @property
+    def label(self) -> str:
+        """Return the part of the tag that names the source."""
+        if self.commit is None:
+            return "local"
+        return f"git-{self.commit[:_HASH_LENGTH]}{'-dirty' * self.is_uncommitted}"
+
+    def tag(self, image_id: str) -> str:
+        """Return the tag of a build.
+
+        One commit can produce different images, for example with other build arguments. If they shared a tag,
+        `image update` would give one service the image of another.
+        """
+        return f"{self.label}-{image_id.removeprefix('sha256:')[:_HASH_LENGTH]}"
+
+    def git_warning(self) -> str | None:
+        if self.commit is None:
+            return f"{self.folder} has no commit in git, so this release cannot be traced to its source"
+        if self.is_uncommitted:
+            return f"{self.folder} has uncommitted changes, so the image's tag starts with {self.label}"
+        return None
+
+
+def open_source(folder: Path, file: Path | None, stage: str | None, arguments: Sequence[str]) -> BuildSource:
+    """Find the Dockerfile and the commit. Raises UsageError."""
+    folder = folder.resolve()
+    dockerfile = _find_dockerfile(folder, file)
+    is_tracked = git_output(folder, "ls-files", "--", ".") is not None
+    commit = git_output(folder, "rev-parse", "--verify", "--quiet", "HEAD") if is_tracked else None
+    is_edited = has_uncommitted(folder, ".") or has_uncommitted(dockerfile.parent, dockerfile.name)
+    return BuildSource(
+        folder=folder,
+        dockerfile=dockerfile,
+        stage=stage,
+        arguments=arguments,
+        commit=commit,
+        is_uncommitted=commit is not None and is_edited,
+    )
+
+
+def _find_dockerfile(folder: Path, file: Path | None) -> Path:
+    candidates = (file, folder / file) if file else [folder / name for name in _DOCKERFILES]
+    if found := next((each for each in candidates if each.is_file()), None):
+        return found.parent.resolve() / found.name
+    if file:
+        raise UsageError(f"the Dockerfile {file} does not exist, neither here nor in {folder}")
+    raise UsageError(
+        f"{folder} has no Dockerfile or Containerfile\npass the application's directory, or another --file",
+        "gitmesh release NAME DIRECTORY",
+    )
+
+
+def locate_mesh(repo: Path | None, source: Path, name: str) -> Path:
+    """Return the mesh's clone: `repo`, the current one, or the one that last released `name` from `source`.
+
+    Raises CommandError.
+    """
+    if repo is None and find_enclosing_mesh() is None:
+        remembered = git_output(source, "config", "--local", "--get", _mesh_key(name))
+        if remembered and Path(remembered, "mesh.yaml").is_file():
+            warn(safe(f"using the mesh in {remembered}"))
+            return Path(remembered)
+    return find_mesh_folder(repo, None).resolve()
+
+
+def remember_mesh(source: BuildSource, name: str, mesh: Path) -> None:
+    """Store the path of the mesh's clone in the git configuration of the application's clone."""
+    if source.commit:
+        git_output(source.folder, "config", "--local", "--", _mesh_key(name), str(mesh))
+
+
+def _mesh_key(name: str) -> str:
+    return f"gitmesh.{name}.repo"

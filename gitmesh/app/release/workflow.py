@@ -1,0 +1,102 @@
+"""Write the workflow with which an application's repository releases itself."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.app.ci_files.generate import render_template
+from gitmesh.app.errors import UsageError
+from gitmesh.app.nodes.own_wheel import WHEEL
+from gitmesh.app.release.request import ReleaseRequest
+from gitmesh.app.release.target import build_architecture, pin_owners, released_lines, released_services
+from gitmesh.app.workspace.arguments import require_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.local_git import committed_text, git_output
+from gitmesh.app.workspace.mesh_forge import reviewed_forge
+from gitmesh.core.model.declaration import registry_of
+from gitmesh.core.model.mesh import Registry
+
+_ARM_RUNNER = "ubuntu-24.04-arm"
+
+
+class WrittenWorkflow(Struct, frozen=True):
+    """The workflow's `file`, and the `steps` that remain for the operator."""
+
+    file: Path
+    steps: Sequence[str]
+
+
+def write_workflow(request: ReleaseRequest, kind: str) -> WrittenWorkflow:
+    """Write the workflow for the forge `kind` into the application's clone. Raises CommandError."""
+    service, checkout = request.service, open_mesh(request.service.folder).require_settings()
+    if (forge := reviewed_forge(checkout.folder)) is None:
+        raise UsageError("CI can open pull requests only for a mesh on a forge", "gitmesh forge setup URL")
+    if (top := git_output(request.source.folder, "rev-parse", "--show-toplevel")) is None:
+        raise UsageError(f"{request.source.folder} is not in a git repository, which a workflow needs")
+    if not (services := released_services(checkout, service.name, service.node)):
+        raise UsageError(f"the mesh has no service `{service.name}` yet\nrelease it once without --workflow")
+    if any(service.wishes.environment not in (None, each.environment) for each in services):
+        raise UsageError(f"{service.name} does not run in `{service.wishes.environment}`", "gitmesh list")
+    lines = released_lines(checkout, pin_owners(checkout, services), request.repository, request.containers)
+    nodes = [require_node(checkout.mesh, each.node) for each in services]
+    architecture = build_architecture(checkout, nodes, request.architecture)
+
+    root = Path(top).resolve()
+    if any("arch" not in node.machine for node in nodes):  # the job cannot ask the node
+        request = replace(request, architecture=architecture)
+    content = render_template(
+        "release-application.yml",
+        kind,
+        runner=_ARM_RUNNER if (kind, architecture) == ("github", "arm64") else "ubuntu-latest",
+        service=service.name,
+        branch=json.dumps(_default_branch(root)),
+        mesh=forge.url.rstrip("/").removesuffix(".git"),
+        forge=forge.kind,
+        arguments=_release_arguments(request, root),
+    )
+
+    file = root / f".{kind}/workflows/release-{service.name}.yml"
+    if file.exists() and file.read_bytes() != content and not request.is_confirmed:
+        raise UsageError(f"{file} already exists with other content\nto replace it, pass --yes")
+    file.parent.mkdir(parents=True, exist_ok=True)
+    fsops.write(file, content, 0o644)
+    steps = [
+        f"store a token that can push branches to {forge.url} as the application's secret MESH_TOKEN",
+        _registry_step(checkout, registry_of(lines[0].repository)),
+        f"commit and push {file.relative_to(root)}",
+    ]
+    if WHEEL not in committed_text(checkout.folder, "origin/main", f".{forge.kind}/requirements.txt"):
+        steps.insert(0, "run `gitmesh upgrade`, because the job installs the gitmesh of the mesh's CI")
+    return WrittenWorkflow(file, steps)
+
+
+def _release_arguments(request: ReleaseRequest, root: Path) -> str:
+    """Return the arguments that repeat the request from the root of the application's repository."""
+    service, dockerfile = request.service, request.source.dockerfile
+    if not dockerfile.is_relative_to(root):
+        raise UsageError(f"{dockerfile} is outside the repository {root}, so CI could not read it")
+    words = [f"{service.name}@{service.node}" if service.node else service.name, *request.build_words(root)]
+    if any("\n" in each for each in words):
+        raise UsageError("a workflow cannot hold an argument with a line break")
+    return shlex.join(words)
+
+
+def _default_branch(root: Path) -> str:
+    default = git_output(root, "symbolic-ref", "--short", "refs/remotes/origin/HEAD") or ""
+    local = git_output(root, "branch", "--list", "--format=%(refname:short)", "main", "master") or ""
+    return default.removeprefix("origin/") or local.partition("\n")[0] or "main"
+
+
+def _registry_step(checkout: Checkout, host: str) -> str:
+    if assignment := checkout.mesh.registries.get(host, Registry()).assignment:
+        return (
+            f"store the output of `gitmesh reveal {assignment}.admin --now` as its secret REGISTRY_PASSWORD"
+        )
+    return f"store a login that can push to {host} as its secrets REGISTRY_USER and REGISTRY_PASSWORD"

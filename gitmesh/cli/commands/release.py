@@ -1,0 +1,148 @@
+"""`gitmesh release`: build an application from source, push its image and deploy it."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from gitmesh.cli import completers
+from gitmesh.cli.assign_options import TerminalPrompter, assign_options
+from gitmesh.cli.image_options import TerminalImagePrompter, image_options, pop_image_options
+from gitmesh.cli.options import format_option, repo_option, wait_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.pr_option import implied_sync_option
+
+if TYPE_CHECKING:
+    from gitmesh.app.release.request import ReleaseRequest
+
+
+@click.command(epilog="Example: gitmesh release shop ../shop --with postgres")
+@click.argument("name", metavar="NAME[@NODE]", shell_complete=completers.services)
+@click.argument("directory", default=".", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@click.option(
+    "--file", "-f", type=click.Path(path_type=Path), help="The Dockerfile. Default: the one in DIRECTORY."
+)
+@click.option("--target", metavar="STAGE", help="Build this stage of the Dockerfile.")
+@click.option(
+    "--build-arg",
+    "arguments",
+    multiple=True,
+    metavar="KEY[=VALUE]",
+    help="Set a build argument. The image records it, so pass no secret.",
+)
+@click.option(
+    "--engine",
+    type=click.Choice(("docker", "podman")),
+    envvar="GITMESH_ENGINE",
+    help="Build with this program. Default: GITMESH_ENGINE, or the first that works.",
+)
+@click.option(
+    "--arch",
+    type=click.Choice(("amd64", "arm64")),
+    help="The node's architecture, if its file lacks `machine.arch`.",
+)
+@click.option(
+    "--image",
+    metavar="REPOSITORY",
+    help="Push to this repository. Default: the module's, or else one in the mesh's registry.",
+)
+@click.option(
+    "--container", "containers", metavar="NAME", multiple=True, help="Change only this container or job."
+)
+@click.option(
+    "--workflow",
+    type=click.Choice(("github", "gitea")),
+    help="Only write a workflow for this forge, which releases each push of the application.",
+)
+@click.option("--node", shell_complete=completers.nodes, help="Node to run the service on.")
+@click.option("--instance", metavar="INSTANCE", help="Run the module under this name, as for staging.")
+@image_options
+@assign_options
+@click.option(
+    "--yes", "-y", is_flag=True, help="Add a new service, and a registry if needed, without asking."
+)
+@wait_option("the release to become healthy")
+@implied_sync_option
+@click.option("--pr", is_flag=True, help="Open a pull request even if main is not protected.")
+@repo_option
+@format_option
+def release(workflow: str | None, form: str, **options: Any) -> None:
+    """Build a Dockerfile, push its image and deploy it.
+
+    Builds DIRECTORY (default: the current one) on this machine with podman or Docker, for the node's
+    architecture. The tag names the commit. The command pins the pushed digest in the mesh, commits, and waits
+    until the service is healthy. A failed build or push deploys nothing.
+
+    The first release creates the service as `gitmesh add IMAGE` does, and offers the mesh's registry if no
+    other is configured. Options such as --with, --port and --set apply only then.
+
+    The password for the mesh's registry is read over SSH and is not stored. In CI, set
+    GITMESH_REGISTRY_PASSWORD, and GITMESH_REGISTRY_USER for another registry. Without them, another registry
+    uses your login from `podman login` or `docker login`.
+
+    In the application's directory, pass --repo once. Its git clone then remembers the mesh.
+
+    Exits with 1 if the build, the push or the deployment fails, and with 75 if main is protected and the
+    release awaits a merge.
+    """
+    from gitmesh.app.release.run import release_source
+    from gitmesh.app.release.workflow import write_workflow
+    from gitmesh.cli.add_output import TerminalAddListener, print_lines
+    from gitmesh.cli.release_output import finish_release
+
+    interactive = is_interactive() and form == "text"
+    with report_errors_as(form):
+        request = _build_request(options, interactive=interactive)
+        if workflow is None:
+            listener = TerminalAddListener(
+                yes=request.is_confirmed, interactive=interactive, err=form == "json"
+            )
+            sys.exit(finish_release(request, release_source(request, listener), form, listener.shown))
+        written = write_workflow(request, workflow)
+    if form == "json":
+        click.echo(
+            json.dumps({"v": 1, "result": "written", "file": str(written.file), "next": written.steps})
+        )
+    else:
+        print_lines("\n".join((f"wrote {written.file}", *(f"next: {each}" for each in written.steps))))
+
+
+def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequest:
+    from gitmesh.app.add.run import AddRequest
+    from gitmesh.app.edits.assign import AssignOptions
+    from gitmesh.app.release.request import ReleaseRequest
+    from gitmesh.app.release.source import locate_mesh, open_source
+    from gitmesh.app.release.target import parse_repository, parse_service
+
+    module, node = parse_service(options["name"], options["node"])
+    name = parse_service(options["instance"], None)[0] if options["instance"] else module
+    source = open_source(options["directory"], options["file"], options["target"], options["arguments"])
+    wishes = {key: options[key] for key in AssignOptions.__struct_fields__ if key in options}
+    service = AddRequest(
+        folder=locate_mesh(options["repo"], source.folder, name),
+        name=name,
+        instance_of=None if name == module else module,
+        node=node,
+        wishes=AssignOptions(**wishes),
+        wait_minutes=options["wait"],
+        vault_host=None,
+        read_password=False,
+        pull_request=options["pr"],
+    )
+    return ReleaseRequest(
+        service=service,
+        source=source,
+        image_options=pop_image_options(options),
+        repository=parse_repository(options["image"]) if options["image"] else None,
+        containers=options["containers"],
+        engine=options["engine"],
+        architecture=options["arch"],
+        is_confirmed=options["yes"],
+        prompter=TerminalPrompter() if interactive else None,
+        image_prompter=TerminalImagePrompter() if interactive else None,
+    )

@@ -1,0 +1,74 @@
+"""Wait for a published release, and print its outcome."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import Path
+
+import click
+from msgspec import to_builtins
+
+from gitmesh.app.release.request import ReleaseRequest, ReleaseResult
+from gitmesh.app.workspace.operator_clone import OperatorClone
+from gitmesh.cli.add_output import print_added, print_lines
+from gitmesh.cli.output import sync
+from gitmesh.cli.output.published import awaiting_merge
+
+_EXIT_WAITING = 75
+
+
+def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, shown: set[str]) -> int:
+    """Print the outcome, after the deployment if main has the release. Return the exit code."""
+    outcome = _await_outcome(request, released)
+    if form == "json":
+        document = {
+            "v": 1,
+            "result": outcome.document["result"],
+            "services": released.services,
+            "image": released.image,
+            "commit": request.source.commit,
+            "uncommitted": request.source.is_uncommitted,
+            "changed": released.is_changed,
+            "addresses": released.addresses,
+            "warnings": released.warnings,
+            "pull_request": released.pull_request,
+            "added": released.added,
+            "sync": outcome.document if "status" in outcome.document else None,
+        }
+        click.echo(json.dumps(to_builtins(document)))
+        return outcome.exit_code
+
+    if released.added:
+        print_added(released.added, form, shown)
+    else:
+        click.echo(outcome.text)
+    if released.image:
+        print_lines(f"  {'image':<9} {released.image.partition('@')[0]}")
+    if outcome.document["result"] == "healthy" and not released.added:
+        for address in released.addresses:
+            print_lines(f"  {'address':<9} {address}")
+    for warning in released.warnings:  # the build's output has pushed them off the screen
+        print_lines(f"warning: {warning}", err=True)
+    folder = request.service.folder
+    if outcome.document["result"] != "healthy" and not Path.cwd().is_relative_to(folder):
+        print_lines(f"other commands run in the mesh's clone: cd {shlex.quote(str(folder))}", err=True)
+    return outcome.exit_code
+
+
+def _await_outcome(request: ReleaseRequest, released: ReleaseResult) -> sync.SyncOutput:
+    service, proposal = request.service, released.pull_request
+    # With --pr, an opened pull request is the requested result. A branch without one would go unnoticed.
+    waiting_code = 0 if service.pull_request and proposal and not proposal.problem else _EXIT_WAITING
+    if added := released.added:
+        if added.result == "running":
+            return sync.SyncOutput("", {"result": "healthy"}, 0)
+        return sync.SyncOutput("", {"result": added.result}, waiting_code)
+    if proposal:
+        waiting = awaiting_merge(OperatorClone(service.folder), proposal)
+        return sync.SyncOutput(waiting.text, waiting.document, waiting_code)
+    if not released.is_changed:
+        click.echo("main already has this image", err=True)
+        if service.pull_request:
+            return sync.SyncOutput("no pull request is needed", {"result": "unchanged"}, 0)
+    return sync.sync_with_progress(service.folder, released.services, service.wait_minutes)

@@ -1,0 +1,274 @@
+"""`gitmesh release` with real engines, registries and a vault. Only SSH and the waits are replaced."""
+
+import json
+import platform
+import shutil
+import subprocess
+from pathlib import Path
+
+import jsonschema
+import pytest
+
+from gitmesh.app.nodes.site import SiteProbe
+from gitmesh.app.remote.access import Route
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assets import asset
+from gitmesh.cli.output.sync import SyncOutput
+from gitmesh.core.model.image_overrides import module_with_images
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
+from gitmesh.images import registry
+from gitmesh.repo.yaml.document import read
+from gitmesh.trust.secret import Secret
+from gitmesh.vault.local_reveal import value_in_use
+from tests.app.publish.conditions import protect_main, pushed_branches
+from tests.app.release.workstation import HOST, workstation
+from tests.ci.changes import runner_environment
+from tests.ci.launchers import write_wheel
+from tests.ci.test_workflows import run, tool
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.small_mesh import commit, write_mesh
+from tests.forge.mock_forges import running_mock
+from tests.world import git
+
+pytestmark = [pytest.mark.system, pytest.mark.real]
+SCHEMA = json.loads((asset("schemas") / "released.json").read_text())
+FOREIGN = {"x86_64": "aarch64", "aarch64": "x86_64"}[platform.machine()]
+WEB = ("--target=web", "--engine=podman")
+MODULE = "modules/shop/module.yaml"
+
+
+@pytest.fixture(scope="module")
+def station(tmp_path_factory):
+    with workstation(tmp_path_factory.mktemp("station")) as found:
+        found.bases.push("library/registry:3.1.2")
+        found.bases.push("library/caddy:2.11.9")
+        yield found
+
+
+@pytest.fixture
+def mesh(world, station, tmp_path, monkeypatch):
+    """A mesh without a registry, operated from the directory of the application `shop`."""
+
+    def read_secret(_, name):
+        with RootDir(root := world.root("delphi")) as files:
+            return value_in_use(root, StateStore(files).accepted(), name, 0)
+
+    def deploy(_, id_, *__):
+        assert not world.deploy().refusals
+        world.pull("delphi")
+        if id_ == "registry@athens":
+            station.allow_push(read_secret(None, f"{id_}.admin").reveal())
+        return SiteProbe()
+
+    def sync(_, names, __):
+        world.awaited = names
+        return SyncOutput("", {"result": "healthy"}, 0)
+
+    monkeypatch.setenv("HOME", str(station.folder / "home"))
+    monkeypatch.setattr("gitmesh.app.nodes.site.read_secret", read_secret)
+    monkeypatch.setattr("gitmesh.app.remote.access.route_to", lambda node, _: Route(node))
+    monkeypatch.setattr("gitmesh.app.add.run.await_service", deploy)
+    monkeypatch.setattr("gitmesh.cli.output.sync.sync_with_progress", sync)
+    monkeypatch.chdir(station.application(tmp_path / "shop"))
+    world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": station.bases.address}})
+    world.edit("nodes/athens.yaml", ["machine", "arch"], platform.machine())
+    world.commit_push("Prepare")
+    return world
+
+
+@pytest.fixture
+def shop(mesh):
+    """The mesh after the first release."""
+    release("shop@athens", *WEB, "--yes", f"--repo={mesh.mesh}")
+    return mesh
+
+
+def release(*words, code=0):
+    done = gitmesh("release", *words, "--format=json")
+    assert done.exit_code == code, (done.output, done.exception)
+    jsonschema.validate(document := json.loads(done.stdout), SCHEMA)
+    return document
+
+
+def image_on_main(world, id_="shop@athens"):
+    mesh = open_mesh(world.bare, "main").mesh
+    (image,) = {each.image for each in module_with_images(mesh, mesh.assignments[id_]).runs}
+    return image
+
+
+def state(world):
+    return pushed_branches(world), git(world.mesh, "status", "--short")
+
+
+def edit_application(text):
+    Path("index.html").write_text(text)
+    commit(Path.cwd())
+
+
+@pytest.mark.parametrize("engine", ["podman", "docker"])
+def test_first_and_later_releases(mesh, station, engine):
+    logins, options = (
+        station.stored_logins(),
+        ("--target=web", f"--engine={engine}", "--build-arg=COLOUR=red"),
+    )
+    creation = ("--node=athens", "--with=postgres", "--release-command=migrate", *options)
+    first = release("shop", *creation, "--yes", f"--repo={mesh.mesh}")
+    assert (first["result"], first["addresses"]) == ("healthy", ["https://shop.example.org"])
+    assert first["image"].startswith(f"{HOST}/shop:git-{git(Path(), 'rev-parse', 'HEAD')[:8]}-")
+    assert first["image"] == image_on_main(mesh) and not first["warnings"]
+    (container,) = read(MODULE, (mesh.mesh / MODULE).read_bytes())[0]["containers"].values()
+    assert container["http"] == "8080/alive"
+
+    before = state(mesh)
+    again = release("shop", *options)
+    assert (again["image"], again["changed"], state(mesh)) == (first["image"], False, before)
+
+    Path(".env").touch()
+    edited = release("shop", *options)
+    assert "-dirty-" in edited["image"] and len(edited["warnings"]) == 2
+    assert edited["image"] == image_on_main(mesh) and mesh.awaited == ["shop@athens"]
+    for each in (first, edited):
+        assert each["image"].endswith(f"@{station.pushed_digest(each['image'])}")
+    private = {HOST: registry.RegistryWithLogin(login=lambda: Secret(station.registry.login.encode()))}
+    assert "COLOUR=red" in registry.inspect(edited["image"], private).config["Env"]
+    assert station.stored_logins() == logins
+
+
+def test_failed_first_build_adds_no_registry(mesh):
+    before = state(mesh)
+    release("shop@athens", *WEB, f"--repo={mesh.mesh}", code=2)  # nobody confirms
+    release("shop@athens", "--engine=podman", "--yes", code=1)
+    release("postgres", *WEB, f"--repo={mesh.mesh}", code=2)
+    assert state(mesh) == before
+
+
+@pytest.mark.parametrize("engine", ["podman", "docker"])
+def test_failed_build_or_push_changes_nothing(shop, station, monkeypatch, engine):
+    before, logins = state(shop), station.stored_logins()
+    edit_application("two")
+    release("shop", f"--engine={engine}", code=1)
+    monkeypatch.setenv("GITMESH_REGISTRY_PASSWORD", "expired")
+    release("shop", "--target=web", f"--engine={engine}", code=1)
+    assert (state(shop), station.stored_logins()) == (before, logins)
+
+
+def test_image_is_built_for_the_node(shop, station, tmp_path):
+    shop.edit("nodes/athens.yaml", ["machine", "arch"], FOREIGN)
+    shop.commit_push()
+    before = state(shop)
+    release("shop", "--target=web", "--engine=docker", code=1)  # its base image has the wrong architecture
+    program = bytearray(Path(shutil.which("busybox")).read_bytes())
+    program[18] = 0  # no kernel or emulator runs this ELF machine type
+    other = write_mesh(tmp_path / "other", {"Run": 'FROM scratch\nCOPY true /\nRUN ["/true"]\n'})
+    (other / "true").write_bytes(program)
+    (other / "true").chmod(0o755)
+    options = ("shop", other, "--engine=podman", f"--repo={shop.mesh}")
+    failed = release(*options, "--file=Run", code=1)
+    has_emulator = Path(f"/proc/sys/fs/binfmt_misc/qemu-{FOREIGN}").exists()
+    assert bool(failed["error"]["command"]) != has_emulator and state(shop) == before
+
+    (other / "Containerfile").write_text("FROM scratch\nCOPY true /\n")
+    built = release(*options)  # the lookup refuses any other architecture than the node's
+    assert built["image"] == image_on_main(shop) and ":local-" in built["image"] and built["commit"] is None
+
+
+def test_staging_and_production_are_released_separately(shop):
+    first = image_on_main(shop)
+    release("shop", *WEB, "--environment=staging", code=2)
+    release("shop", *WEB, "--instance=shop-staging", "--yes", f"--repo={shop.mesh}", code=2)
+    instance = ("--instance=shop-staging", "--environment=staging")
+    assert gitmesh("add", "shop@athens", *instance, "--yes", f"--repo={shop.mesh}").exit_code == 0
+    edit_application("two")
+    production = release("shop", *WEB)["image"]
+    assert (image_on_main(shop), image_on_main(shop, "shop-staging@athens")) == (production, first)
+    edit_application("three")
+    staging = release("shop-staging", *WEB)["image"]
+    assert (image_on_main(shop), image_on_main(shop, "shop-staging@athens")) == (production, staging)
+
+
+def test_proposed_images_are_marked_until_their_branch_ends(shop, station):
+    def marks(kind):
+        return {each.partition("-")[2] for each in station.tags("shop") if each.startswith(kind)}
+
+    deployed = image_on_main(shop)
+    assert release("shop", *WEB, "--pr")["result"] == "unchanged"
+    protect_main(shop)
+    edit_application("two")
+    first = release("shop", *WEB, code=75)
+    assert release("shop", *WEB, code=75)["pull_request"] == first["pull_request"]
+    (key,) = marks("proposed")
+    assert first["image"].endswith(station.pushed_digest(f"shop:proposed-{key}"))
+
+    edit_application("three")
+    release("shop", *WEB, code=75)
+    assert (len(marks("proposed")), marks("closed")) == (2, set())
+    git(shop.bare, "branch", "-D", first["pull_request"]["branch"])
+    edit_application("four")
+    release("shop", *WEB, code=75)
+    assert (len(marks("proposed")), marks("closed"), image_on_main(shop)) == (3, {key}, deployed)
+
+
+def test_handwritten_module_is_pinned_and_added_with_the_operators_login(mesh, station):
+    repository = f"{station.bases.address}/team/shop"
+    mesh.write(MODULE, f"module: shop\ncontainers:\n  web:\n    image: {repository}\n")
+    added = release("shop@athens", *WEB, "--yes", f"--repo={mesh.mesh}")
+    assert added["image"] == image_on_main(mesh) and added["image"].startswith(f"{repository}:git-")
+    assert not git(mesh.mesh, "status", "--short") and not open_mesh(mesh.mesh).assignments_of("registry")
+
+
+@pytest.fixture
+def forge(shop, tmp_path, monkeypatch):
+    """GitHub's API for the mesh, whose git URL leads to its origin."""
+    monkeypatch.setattr("tests.forge.mock_forges.TOKEN", "job-token")  # act takes it as an argument
+    release("shop", "--workflow=github", code=2)
+    with running_mock("github") as mock:
+        mock.add_repository("/repos/acme/mesh", {}, "pulls")
+        shop.edit("mesh.yaml", ["forge"], {"kind": "github", "url": f"{mock.url}/acme/mesh"})
+        shop.write(".github/requirements.txt", f"gitmesh @ {write_wheel(tmp_path).as_uri()}\n")
+        shop.commit_push()
+        yield mock
+
+
+def test_workflow_opens_a_pull_request_without_ssh(shop, forge, station, tmp_path):
+    options = ("shop", "--target=web", "--build-arg=COLOUR=dark 'red'")
+    files = [release(*options, f"--workflow={kind}")["file"] for kind in ("github", "gitea")]
+    # SC2016: git's credential helper expands its own variable.
+    for linter in (("actionlint", "-ignore=SC2016", *files), ("zizmor", "--offline", files[0])):
+        linted = run(tool(linter[0]), *linter[1:])
+        assert linted.returncode == 0, linted.stdout
+    release("shop", "--workflow=github", code=2)  # it would replace the file
+
+    revision, deployed = commit(Path.cwd()), image_on_main(shop)
+    git(tmp_path, "clone", "-q", "--bare", "shop", "acme/shop.git")
+    station.allow_push(b"for-ci")
+    forge.objects["/repos/acme/mesh/pulls"] = []
+    (settings := tmp_path / "gitconfig").write_text(
+        f'[url "{shop.origin}"]\ninsteadOf = {forge.url}/acme/mesh.git\n'
+    )
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/ssh").symlink_to(shutil.which("false"))
+    variables = runner_environment() | {"GIT_CONFIG_GLOBAL": str(settings)}
+    variables["PATH"] = f"{tmp_path / 'bin'}:{variables['PATH']}"
+    command = [
+        *(tool("act"), "push", "-W", files[0], "--pull=false", "--no-cache-server"),
+        *(
+            "-P",
+            "ubuntu-latest=-self-hosted",
+            "-P",
+            "ubuntu-24.04-arm=-self-hosted",
+            "--container-daemon-socket=-",
+        ),
+        *(f"--env=GITHUB_SERVER_URL={tmp_path.as_uri()}", "--env=GITHUB_REPOSITORY=acme/shop"),
+        *(
+            "--secret=GITHUB_TOKEN=unused",
+            "--secret=MESH_TOKEN=job-token",
+            "--secret=REGISTRY_PASSWORD=for-ci",
+        ),
+    ]
+    job = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=240)
+    assert job.returncode == 0, job.stdout + job.stderr
+    (request,) = forge.objects["/repos/acme/mesh/pulls"]
+    proposed = git(shop.bare, "show", f"{request['head']['ref']}:{MODULE}")
+    assert f"{HOST}/shop:git-{revision[:8]}-" in proposed and "dirty" not in proposed
+    assert image_on_main(shop) == deployed

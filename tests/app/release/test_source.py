@@ -1,0 +1,80 @@
+"""The tag and the warnings that follow from a source directory, and the mesh that it remembers."""
+
+import pytest
+
+from gitmesh.app.errors import MeshNotFoundError, UsageError
+from gitmesh.app.release.private_files import private_file_warning
+from gitmesh.app.release.source import locate_mesh, open_source, remember_mesh
+from tests.cli.small_mesh import commit, git, write_mesh
+
+EVERYTHING = "FROM scratch\nCOPY . /app\n"
+
+
+def source_of(folder, file=None):
+    return open_source(folder, file, None, ())
+
+
+def test_tag_tells_commits_edits_and_builds_apart(tmp_path):
+    folder = write_mesh(tmp_path, {"web/Dockerfile": EVERYTHING, "docker/Other": "", "README": ""}) / "web"
+    assert source_of(folder).tag("sha256:1234567890") == "local-12345678"
+    commit(tmp_path)
+    label = f"git-{git(tmp_path, 'rev-parse', 'HEAD')[:8]}"
+    for outside in ("README", "docker/Other"):
+        (tmp_path / outside).write_text("edited")
+    assert (source_of(folder).tag("abcdef0123"), source_of(folder).git_warning()) == (
+        f"{label}-abcdef01",
+        None,
+    )
+    assert source_of(folder, tmp_path / "docker/Other").label == f"{label}-dirty"
+    (folder / "new.py").touch()
+    assert source_of(folder).label == f"{label}-dirty" and source_of(folder).git_warning()
+
+
+def test_dockerfile_is_required(tmp_path):
+    with pytest.raises(UsageError):
+        source_of(tmp_path)
+    (tmp_path / "Containerfile").touch()
+    assert source_of(tmp_path).dockerfile.name == "Containerfile"
+    with pytest.raises(UsageError):
+        source_of(tmp_path, tmp_path / "Missing")
+
+
+def test_application_remembers_the_mesh_of_each_service(tmp_path, monkeypatch):
+    mesh, other = (write_mesh(tmp_path / name, {"mesh.yaml": ""}) for name in ("mesh", "other"))
+    commit(application := write_mesh(tmp_path / "shop", {"Dockerfile": ""}))
+    monkeypatch.chdir(application)
+    remember_mesh(source_of(application), "shop", mesh)
+    assert locate_mesh(None, application, "shop") == mesh
+    assert locate_mesh(other, application, "shop") == other
+    with pytest.raises(MeshNotFoundError):
+        locate_mesh(None, application, "blog")
+    monkeypatch.chdir(other)
+    assert locate_mesh(None, application, "shop") == other
+
+
+@pytest.mark.parametrize(
+    ("files", "engine", "exposed"),
+    [
+        ({}, "docker", {".env.local", ".git", "api/.env"}),
+        ({".dockerignore": ".git\n.env*\n"}, "docker", {"api/.env"}),
+        ({".dockerignore": "\ufeff/.git/\r\n **/.env* \r\n"}, "docker", set()),
+        ({".dockerignore": "*\n!api\n"}, "docker", {"api/.env"}),
+        ({".dockerignore": "**/.[eg]*\n!.env.?ocal\n#.env.local"}, "podman", {".env.local"}),
+        ({".containerignore": "**/.*"}, "podman", set()),
+        ({".containerignore": "**/.*"}, "docker", {".env.local", ".git", "api/.env"}),
+        ({".containerignore": "api\n.env*", ".dockerignore": "**/.*"}, "podman", {".git"}),
+        ({"Dockerfile.dockerignore": "api\n.env*", ".dockerignore": "**/.*"}, "docker", {".git"}),
+        ({"Dockerfile": "COPY public /srv\nCOPY --from=build . ."}, "docker", set()),
+        ({"Dockerfile": 'copy --chown=1 \\\n ["./api/", "/srv"]'}, "docker", {"api/.env"}),
+        ({"Dockerfile": "ADD $FOLDER /srv", ".dockerignore": "api\n.env*"}, "docker", {".git"}),
+    ],
+)
+def test_private_files_are_found_by_the_engines_rules(tmp_path, monkeypatch, files, engine, exposed):
+    private = dict.fromkeys(
+        (".env.local", ".env.example", ".git/config", "api/.env", "node_modules/.env"), ""
+    )
+    write_mesh(tmp_path, {"Dockerfile": EVERYTHING, **private, **files})
+    listed = []
+    monkeypatch.setattr("gitmesh.app.release.private_files.first_and_more", listed.extend)
+    assert bool(private_file_warning(source_of(tmp_path), engine)) == bool(exposed)
+    assert set(listed) == exposed
