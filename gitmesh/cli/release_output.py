@@ -45,13 +45,14 @@ def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, 
         click.echo(outcome.text)
     if released.image:
         print_lines(f"  {'image':<9} {released.image.partition('@')[0]}")
-    if outcome.document["result"] == "healthy" and not released.added:
+    is_finished = outcome.exit_code == 0 and not released.pull_request
+    if is_finished and not released.added:
         for address in released.addresses:
             print_lines(f"  {'address':<9} {address}")
     for warning in released.warnings:  # the build's output has pushed them off the screen
         print_lines(f"warning: {warning}", err=True)
     folder = request.service.folder
-    if outcome.document["result"] != "healthy" and not Path.cwd().is_relative_to(folder):
+    if not is_finished and not Path.cwd().is_relative_to(folder):
         print_lines(f"other commands run in the mesh's clone: cd {shlex.quote(str(folder))}", err=True)
     return outcome.exit_code
 

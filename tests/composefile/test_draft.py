@@ -315,7 +315,7 @@ services:
     assert web["stop"] == {"within": "90s"}
     assert ledger_messages(done, Disposition.LEFT) == {
         "web.dns": "containers use the node's DNS settings",
-        "other": "gitmesh does not build images; push the image to a registry and set `image`",
+        "other": "the import builds no images; push the image to a registry and set `image`",
     }
     assert ledger_messages(done, Disposition.ASKS)["web.privileged"].endswith("needs an explicit grant")
 

@@ -1,4 +1,4 @@
-"""Build the application of docs/how-to/own-application.md from its code blocks, with `notes_app` added.
+"""Build the application of docs/how-to/django.md from its code blocks, with `notes_app` added.
 
 The lab has no package index, so the stand-in for the Dockerfile's base image already has the requirements.
 """
@@ -16,9 +16,9 @@ from tests.lab.registry import REGISTRY_ADDRESS, push_image
 from tests.real import PROJECT, require
 from tests.recipe_runner import sections
 
-_GUIDE = "how-to/own-application.md"
+_GUIDE = "how-to/django.md"
 _FILES = dict(re.findall(r"(?ms)^```\w+\n# [./]*(\S+)\n(.*?)^```", (PROJECT / "docs" / _GUIDE).read_text()))
-COMMANDS = sections(_GUIDE)
+COMMANDS = sections(_GUIDE) | sections("how-to/own-application.md")
 REPOSITORY = f"{REGISTRY_ADDRESS}/example/notes"
 _MODULE = re.sub(r"ghcr\.io|docker\.io", REGISTRY_ADDRESS, _FILES.pop("modules/notes/module.yaml"))
 ((BASE, _PYTHON),) = re.findall(r"FROM (\S+:([\d.]+)\S*)", _FILES["Dockerfile"])

@@ -1,4 +1,4 @@
-"""Follow docs/how-to/own-application.md under load. No request may fail or reach a bad release.
+"""Follow django.md and own-application.md under load. No request may fail or reach a bad release.
 
 The application runs on Debian 13, and reaches Caddy and PostgreSQL across WireGuard. `./dev soak` also runs
 it beside them on Debian 12, and every change reaches both at once. The tests share state and run in order.
@@ -98,7 +98,7 @@ def no_request_fails(booted: Lab, capsys: pytest.CaptureFixture[str], request: A
 
 def push_from_ci(booted: Lab, version: int) -> None:
     image = build(booted[LAPTOP], version, FAULTS.get(version, ""))
-    script, _pull_request = COMMANDS["Release from CI"]
+    script, _pull_request = COMMANDS["Release an image from another pipeline"]
     run(booted, f"IMAGE={image} MESH_URL=$(git remote get-url origin)\n{script}")
     run(booted, "git pull --quiet")
 

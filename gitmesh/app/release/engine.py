@@ -15,11 +15,13 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import warn
 from gitmesh.app.release.push_login import CI_VARIABLES, private_config
 from gitmesh.app.release.source import BuildSource
 from gitmesh.core.model.declaration import registry_of
 from gitmesh.images.registry import RemoteImage, describe_image
 from gitmesh.images.update import image_architecture
+from gitmesh.report.safe import safe
 from gitmesh.trust.secret import Secret
 
 ENGINES = ("docker", "podman")
@@ -105,9 +107,16 @@ class BuildEngine(Struct, frozen=True):
         if has_login:
             settings["DOCKER_CONFIG"] = str(folder)
             settings.pop("DOCKER_AUTH_CONFIG", None)
-        done = self._run(["push", reference], settings, stdout=subprocess.PIPE)
-        digests = _PUSHED_DIGEST.findall(done.stdout)
-        return digests[-1] if digests and not done.returncode else None
+        digests, command = [], [self.name, "push", reference]
+        with subprocess.Popen(command, env=settings, stdout=subprocess.PIPE, errors="replace") as process:
+            try:
+                for line in process.stdout or ():
+                    warn(safe(line.rstrip()))
+                    digests += _PUSHED_DIGEST.findall(line)
+            except BaseException:
+                process.kill()
+                raise
+        return digests[-1] if digests and not process.returncode else None
 
     def _output(self, *arguments: str) -> str:
         done = self._run(arguments, _environment(), stdout=subprocess.PIPE)

@@ -36,7 +36,7 @@ def mark_proposal(
     except CommandError as error:
         warn(safe(f"warning: the registry may delete the image if the merge is late: {error.message}"))
         return
-    with suppress(CommandError, RegistryError):  # the next release tries again
+    with suppress(CommandError, RegistryError, OSError):  # the next release tries again
         # In this order, because a concurrent release opens its pull request before it marks its image.
         existing = tags(repository, registries)
         still_open = {_branch_key(each) for each in (branch, *_open_branches(clone))}

@@ -50,7 +50,7 @@ def put_container(
     analysis = builder.analysis
     if not image_of(value):
         why = (
-            "gitmesh does not build images; push the image to a registry and set `image`"
+            "the import builds no images; push the image to a registry and set `image`"
             if value.get("build")
             else "the service has no image"
         )

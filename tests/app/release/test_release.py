@@ -2,6 +2,7 @@
 
 import json
 import platform
+import shlex
 import shutil
 import subprocess
 from pathlib import Path
@@ -29,6 +30,7 @@ from tests.ci.test_workflows import run, tool
 from tests.cli.mesh_setup import gitmesh
 from tests.cli.small_mesh import commit, write_mesh
 from tests.forge.mock_forges import running_mock
+from tests.recipe_runner import sections
 from tests.world import git
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -65,6 +67,7 @@ def mesh(world, station, tmp_path, monkeypatch):
         world.awaited = names
         return SyncOutput("", {"result": "healthy"}, 0)
 
+    shutil.rmtree(station.folder / "own/images", ignore_errors=True)
     monkeypatch.setenv("HOME", str(station.folder / "home"))
     monkeypatch.setattr("gitmesh.app.nodes.site.read_secret", read_secret)
     monkeypatch.setattr("gitmesh.app.remote.access.route_to", lambda node, _: Route(node))
@@ -112,8 +115,9 @@ def test_first_and_later_releases(mesh, station, engine):
         station.stored_logins(),
         ("--target=web", f"--engine={engine}", "--build-arg=COLOUR=red"),
     )
-    creation = ("--node=athens", "--with=postgres", "--release-command=migrate", *options)
-    first = release("shop", *creation, "--yes", f"--repo={mesh.mesh}")
+    (recipe,) = sections("how-to/own-application.md")["Release the first version"]
+    words = shlex.split(recipe.replace("notes", "shop"))[2:]
+    first = release(*words, *options, "--node=athens", "--yes", f"--repo={mesh.mesh}")
     assert (first["result"], first["addresses"]) == ("healthy", ["https://shop.example.org"])
     assert first["image"].startswith(f"{HOST}/shop:git-{git(Path(), 'rev-parse', 'HEAD')[:8]}-")
     assert first["image"] == image_on_main(mesh) and not first["warnings"]
@@ -121,6 +125,8 @@ def test_first_and_later_releases(mesh, station, engine):
     assert container["http"] == "8080/alive"
 
     before = state(mesh)
+    printed = gitmesh("release", *words, *options)
+    assert printed.exit_code == 0 and first["image"].partition("@")[0] in printed.stdout
     again = release("shop", *options)
     assert (again["image"], again["changed"], state(mesh)) == (first["image"], False, before)
 
@@ -212,8 +218,9 @@ def test_proposed_images_are_marked_until_their_branch_ends(shop, station):
 def test_handwritten_module_is_pinned_and_added_with_the_operators_login(mesh, station):
     repository = f"{station.bases.address}/team/shop"
     mesh.write(MODULE, f"module: shop\ncontainers:\n  web:\n    image: {repository}\n")
-    added = release("shop@athens", *WEB, "--yes", f"--repo={mesh.mesh}")
-    assert added["image"] == image_on_main(mesh) and added["image"].startswith(f"{repository}:git-")
+    added = gitmesh("release", "shop@athens", *WEB, "--yes", f"--repo={mesh.mesh}")
+    image = image_on_main(mesh).partition("@")[0]
+    assert added.exit_code == 0 and image in added.stdout and image.startswith(f"{repository}:git-")
     assert not git(mesh.mesh, "status", "--short") and not open_mesh(mesh.mesh).assignments_of("registry")
 
 
@@ -272,3 +279,20 @@ def test_workflow_opens_a_pull_request_without_ssh(shop, forge, station, tmp_pat
     proposed = git(shop.bare, "show", f"{request['head']['ref']}:{MODULE}")
     assert f"{HOST}/shop:git-{revision[:8]}-" in proposed and "dirty" not in proposed
     assert image_on_main(shop) == deployed
+
+
+def test_first_release_waits_for_the_merge_of_the_registry_and_then_of_the_service(mesh, station):
+    def merge(result):
+        git(mesh.bare, "update-ref", "refs/heads/main", f"refs/heads/{result['pull_request']['branch']}")
+
+    protect_main(mesh)
+    words = ("shop@athens", *WEB, "--yes", f"--repo={mesh.mesh}")
+    waiting = release(*words, code=75)
+    assert (waiting["image"], waiting["added"]["assignment"]) == (None, "registry@athens")
+    merge(waiting)
+    proposed = release(*words, code=75)
+    marks = [each for each in station.tags("shop") if each.startswith("proposed-")]
+    assert proposed["image"].partition("@")[2] in {station.pushed_digest(f"shop:{each}") for each in marks}
+    assert release(*words, code=75)["pull_request"]["branch"] == proposed["pull_request"]["branch"]
+    merge(proposed)
+    assert release(*words)["result"] == "healthy" and image_on_main(mesh) == proposed["image"]

@@ -71,7 +71,8 @@ class Workstation:
     def application(self, folder: Path) -> Path:
         """Commit a project whose last stage cannot be built, so that it needs `--target web`."""
         dockerfile = (
-            f"FROM {self.bases.address}/base:1 AS web\nCOPY . /srv\nARG COLOUR\nENV COLOUR=$COLOUR\nEXPOSE 8080\n"
+            f"FROM {self.bases.address}/base:1 AS web\nCOPY . /srv\n"
+            "ARG COLOUR\nENV COLOUR=$COLOUR\nEXPOSE 8080\n"
             'HEALTHCHECK CMD ["wget", "-q", "http://localhost:8080/alive"]\nCMD ["httpd", "-f"]\n'
             "FROM web\nCOPY missing /\n"
         )

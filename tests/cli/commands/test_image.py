@@ -374,7 +374,7 @@ def test_ci_recipe_commits_the_exact_tag_once(mesh, registry, tmp_path):
     commit(mesh)
     git(tmp_path, "clone", "--bare", "mesh", "origin.git")
     origin = tmp_path / "origin.git"
-    recipe, _pull_request = sections("how-to/own-application.md")["Release from CI"]
+    recipe, _pull_request = sections("how-to/own-application.md")["Release an image from another pipeline"]
     (job := tmp_path / "job").mkdir()
     for tag, code in (("missing", 1), ("1.1", 0), ("1.1", 0)):
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
