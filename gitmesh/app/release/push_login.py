@@ -6,7 +6,6 @@ import base64
 import json
 import os
 import signal
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -52,9 +51,8 @@ def private_config(host: str, login: Secret | None) -> Iterator[Path]:
 
     Its config.json is also an auth file for podman. It names no credential helper, so none is called.
     """
-    ending = (signal.SIGTERM, signal.SIGHUP)
     with (
-        handling_signals(ending, lambda number, _: sys.exit(128 + number)),
+        handling_signals((signal.SIGTERM, signal.SIGHUP), _interrupt),
         TemporaryDirectory(prefix="gitmesh-push-") as name,
     ):
         folder = Path(name)
@@ -64,6 +62,10 @@ def private_config(host: str, login: Secret | None) -> Iterator[Path]:
             config = {**_link_docker_settings(folder), "auths": auths}
             fsops.write(folder / "config.json", json.dumps(config).encode(), 0o600)
         yield folder
+
+
+def _interrupt(_number: int, _frame: object) -> None:
+    raise KeyboardInterrupt
 
 
 def _link_docker_settings(folder: Path) -> dict[str, object]:

@@ -16,7 +16,7 @@ def test_login_is_private_and_removed_after_a_signal(tmp_path, monkeypatch, numb
     own = write_mesh(tmp_path, {"config.json": json.dumps(stored), "contexts/meta": "vm"})
     monkeypatch.setenv("DOCKER_CONFIG", str(own))
     with (
-        pytest.raises((KeyboardInterrupt, SystemExit)),
+        pytest.raises(KeyboardInterrupt),
         private_config("docker.io", Secret(b"a:b")) as folder,
     ):
         auths = {"https://index.docker.io/v1/": {"auth": "YTpi"}}
