@@ -24,7 +24,6 @@ from gitmesh.core.model.route import (
 )
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.choose import ADD_SIGN_ON
-from gitmesh.core.resolve.edge_certificates import certificate_source
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
@@ -102,6 +101,9 @@ def check_proxy(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 def uncovered_name_warnings(reader: FieldReader) -> Iterator[Refusal]:
     """Warn about public names outside the certificate that their edge is given, as after a domain change."""
+    # Imported late to keep startup fast.
+    from gitmesh.core.resolve.edge_certificates import certificate_source
+
     source_on = cache(partial(certificate_source, reader))
     for route in reader.bindings.values():
         source = source_on(node_of(route.by)) if route.contract.name == "route" else None
@@ -126,6 +128,9 @@ def uncovered_name_warnings(reader: FieldReader) -> Iterator[Refusal]:
 def _uncertified_wildcards(
     reader: FieldReader, route: Binding, options: Mapping[str, Json]
 ) -> Iterator[tuple[Code, str, str, Fix]]:
+    # Imported late to keep startup fast.
+    from gitmesh.core.resolve.edge_certificates import certificate_source
+
     supply = f"gitmesh set {route.consumer.id} {route.requirement.name}.certificate --secret < FILE"
     for ask in ("aliases", "redirects"):
         wildcards = [each for each in options.get(ask, ()) if each.startswith("*")]

@@ -9,7 +9,6 @@ from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Module, Node
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, drop_fix
-from gitmesh.core.model.sops_file import find_sops_fault, first_non_string
 from gitmesh.core.model.wording import closest_match
 from gitmesh.repo.yaml import document
 
@@ -30,6 +29,9 @@ def read_handed(paths: Mapping[str, str], files: Mapping[str, bytes]) -> tuple[d
 
 def _check_handed_file(name: str, file: str, value: Json) -> Iterator[Refusal]:
     """Yield a refusal unless `value` is a well-formed, encrypted SOPS document with `id` and `value`."""
+    # Imported late to keep startup fast.
+    from gitmesh.core.model.sops_file import find_sops_fault, first_non_string
+
     supply_again = handed_value_fix(name, "supply the secret again")
     if not isinstance(value, dict) or set(value) != {"id", "value", "sops"}:
         message = "a handed secret's file must have exactly the keys `id`, `value` and `sops`"
