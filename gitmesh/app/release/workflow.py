@@ -83,9 +83,19 @@ def _release_arguments(request: ReleaseRequest, root: Path) -> str:
     if not dockerfile.is_relative_to(root):
         raise UsageError(f"{dockerfile} is outside the repository {root}, so CI could not read it")
     words = [f"{service.name}@{service.node}" if service.node else service.name, *request.build_words(root)]
-    if any("\n" in each for each in words):
-        raise UsageError("a workflow cannot hold an argument with a line break")
-    return shlex.join(words)
+    return script_arguments(words)
+
+
+def script_arguments(words: Sequence[str]) -> str:
+    """Quote the words for one line of a step's script. Raises UsageError."""
+    line = shlex.join(words)
+    # The forge expands an expression before the shell reads the quotes, so a commit's subject could run.
+    if "${{" in line or not line.isprintable():
+        raise UsageError(
+            "a workflow cannot hold an argument with `${{`, a line break or a control character\n"
+            "pass --build-arg KEY without a value, and set KEY under `env` in the workflow's last step"
+        )
+    return line
 
 
 def _default_branch(root: Path) -> str:
