@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import os
-import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -15,7 +14,7 @@ from gitmesh import fsops
 from gitmesh.app.errors import UsageError
 from gitmesh.app.images.registry_logins import read_push_login
 from gitmesh.app.log import warn
-from gitmesh.app.signals import handling_signals
+from gitmesh.app.signals import interrupt_only_once
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.mesh import Registry
 from gitmesh.core.model.mesh_registry import PUSH_LOGIN, PUSH_SECRET
@@ -51,10 +50,7 @@ def private_config(host: str, login: Secret | None) -> Iterator[Path]:
 
     Its config.json is also an auth file for podman. It names no credential helper, so none is called.
     """
-    with (
-        handling_signals((signal.SIGTERM, signal.SIGHUP), _interrupt),
-        TemporaryDirectory(prefix="gitmesh-push-") as name,
-    ):
+    with interrupt_only_once(), TemporaryDirectory(prefix="gitmesh-push-") as name:
         folder = Path(name)
         if login is not None:
             entry = {"auth": base64.b64encode(login.reveal()).decode()}
@@ -62,10 +58,6 @@ def private_config(host: str, login: Secret | None) -> Iterator[Path]:
             config = {**_link_docker_settings(folder), "auths": auths}
             fsops.write(folder / "config.json", json.dumps(config).encode(), 0o600)
         yield folder
-
-
-def _interrupt(_number: int, _frame: object) -> None:
-    raise KeyboardInterrupt
 
 
 def _link_docker_settings(folder: Path) -> dict[str, object]:

@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from gitmesh.app.release.push_login import private_config
+from gitmesh.app.signals import handling_signals
 from gitmesh.trust.secret import Secret
 from tests.cli.small_mesh import write_mesh
 
@@ -26,3 +27,8 @@ def test_login_is_private_and_removed_after_a_signal(tmp_path, monkeypatch, numb
         signal.raise_signal(number)
     assert not folder.exists()
     assert json.loads((own / "config.json").read_text()) == stored and (own / "contexts/meta").exists()
+
+
+def test_push_under_nohup_survives_a_hangup():
+    with handling_signals([signal.SIGHUP], signal.SIG_IGN), private_config("docker.io", None):
+        assert signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
