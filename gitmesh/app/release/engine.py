@@ -55,6 +55,8 @@ class BuildEngine(Struct, frozen=True):
             options.append(f"--target={source.stage}")
         if self.name == "podman":
             options.append("--format=docker")  # the default format drops HEALTHCHECK and SHELL
+        elif self._uses_buildx():
+            options.append("--load")  # or a builder in a container leaves an earlier image under the name
         # An attestation has the time of its build, so an unchanged image would get a new digest.
         settings = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **_environment()}
         if self._run(["build", *options, str(source.folder)], settings, stdout=_STDERR).returncode:
@@ -68,7 +70,7 @@ class BuildEngine(Struct, frozen=True):
                 f"use a base image that exists for {architecture}, and no --platform in the last FROM"
             )
         image_id = document["Id"].removeprefix("sha256:")
-        config = document["Config"]
+        config = document.get("Config") or {}
         if health := document.get("Healthcheck"):  # podman lists it beside the configuration
             config["Healthcheck"] = health
         facts = describe_image(f"sha256:{image_id}", {"config": config}, [architecture])
@@ -117,6 +119,12 @@ class BuildEngine(Struct, frozen=True):
                 process.kill()
                 raise
         return digests[-1] if digests and not process.returncode else None
+
+    def _uses_buildx(self) -> bool:
+        """Return whether `docker build` has the option --load, which the legacy builder rejects."""
+        command = [self.name, "build", "--help"]
+        usage = subprocess.run(command, env=_environment(), capture_output=True, check=False)
+        return b" --load " in usage.stdout
 
     def _output(self, *arguments: str) -> str:
         done = self._run(arguments, _environment(), stdout=subprocess.PIPE)
