@@ -60,7 +60,8 @@ def finish_release(request: ReleaseRequest, released: ReleaseResult, form: str, 
 def _await_outcome(request: ReleaseRequest, released: ReleaseResult) -> sync.SyncOutput:
     service, proposal = request.service, released.pull_request
     # With --pr, an opened pull request is the requested result. A branch without one would go unnoticed.
-    waiting_code = 0 if service.pull_request and proposal and not proposal.problem else _EXIT_WAITING
+    is_proposed = released.image and proposal and not proposal.problem
+    waiting_code = 0 if service.pull_request and is_proposed else _EXIT_WAITING
     if added := released.added:
         if added.result == "running":
             return sync.SyncOutput("", {"result": "healthy"}, 0)

@@ -103,7 +103,7 @@ def add_service(
     name = request.name
     base = _update_clone(request, listener)
     head, tree = open_mesh(request.folder, base.commit), open_mesh(request.folder)
-    if base.branch == "main" and (proposed := _find_proposed(request, base, head)):
+    if proposed := find_proposed(request, base, head):
         return proposed
     source = source_module(tree, name, request.instance_of)
     alerts = None
@@ -211,8 +211,10 @@ def _update_clone(request: AddRequest, listener: AddListener) -> Base:
     return base
 
 
-def _find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult | None:
+def find_proposed(request: AddRequest, base: Base, head: Checkout) -> AddResult | None:
     """Return the result of an earlier run whose pull request is not merged yet."""
+    if base.branch != "main":
+        return None
     name = request.name
     for branch, change in proposed_changes(base.clone).items():
         node = added_node(change, name)

@@ -16,7 +16,7 @@ from gitmesh.repo.yaml.document import read
 
 _OMIT = Fix(
     "first run the command again without this value, so that the service is assigned; "
-    "`gitmesh add` takes a secret variable as --secret env.NAME=FILE"
+    "`gitmesh add` and `release` take a secret variable as --secret env.NAME=FILE"
 )
 _OVERRIDE = Fix(f"if it is not a secret, edit the file, commit it with git, and run `{COMMIT_AND_SYNC}`")
 

@@ -10,7 +10,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.app.add.image_request import ImageOptions, ImageRequest
-from gitmesh.app.add.run import AddListener, AddResult, add_service, select_image_node
+from gitmesh.app.add.run import AddListener, AddResult, add_service, find_proposed, select_image_node
 from gitmesh.app.edits.assign import AssignOptions
 from gitmesh.app.edits.save_edits import write_changes
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
@@ -59,7 +59,7 @@ def release_source(request: ReleaseRequest, listener: AddListener) -> ReleaseRes
     if services := released_services(head, service.name, service.node):
         result = release.update_services(base, head, services)
     else:
-        result = release.create_service()
+        result = release.create_service(base, head)
     return replace(result, warnings=release.warnings)
 
 
@@ -137,25 +137,32 @@ class _Release(Struct, frozen=True):
             pull_request=proposal,
         )
 
-    def create_service(self) -> ReleaseResult:
+    def create_service(self, base: Base, head: Checkout) -> ReleaseResult:
         """Add the service, with a module that the operator wrote or one that follows from the image."""
         request, tree = self.request, open_for_images(self.clone.folder)
         self._check_creation(tree)
+        if proposed := find_proposed(request.service, base, head):
+            self._warn("nothing was built, because the service is already proposed; release after the merge")
+            return ReleaseResult(added=proposed, pull_request=proposed.pull_request)
         repository = self._first_repository(tree)
         node = self._select_node(tree, repository)
         image = self._build(tree, [node])
 
-        if waiting := self._provide_registry(tree, repository, node):
+        registry = self._missing_registry(tree, repository, node)
+        if registry and (waiting := self._add_registry(registry)):
             return ReleaseResult(added=waiting, pull_request=waiting.pull_request)
         tree = open_for_images(self.clone.folder)
         repository = self._first_repository(tree)
         assert repository is not None
         upload = _Upload.to(repository, self.engine, tree)
 
-        added = self._add(tree, node, upload, image)
-        if upload.pushed is None:
-            self._warn("this build was not released, because the service is already proposed")
-        elif added.pull_request:
+        try:
+            added = self._add(tree, node, upload, image)
+        except CommandError as error:
+            if registry and upload.pushed is None:
+                error.message += f"\nonly {registry} was added; it stays, and the next release uses it"
+            raise
+        if added.pull_request and upload.pushed:
             self._keep_proposed(upload, image, added.pull_request)
         return ReleaseResult(
             services=[f"{request.service.name}@{node.name}"],
@@ -187,7 +194,8 @@ class _Release(Struct, frozen=True):
             note = f"nodes have no login for {host}; for a private image, see `gitmesh help update-images`"
             self.listener.show_notes([note])
         if tree.has_module_files(request.module):
-            self._warn_about_unused(request.image_options != ImageOptions())
+            if request.image_options != ImageOptions():
+                self._warn(f"{request.module} has a module, so options such as --with have no effect")
             upload.require_lookups()
             digest = upload.push(image, self.listener)
             lines = self._lines(tree, [request.module])
@@ -222,13 +230,10 @@ class _Release(Struct, frozen=True):
             if each.stopped:
                 self._warn(f"{each.id} is stopped, and runs this release after `gitmesh resume {each.id}`")
         has_wishes = replace(wishes, environment=None) != AssignOptions()
-        self._warn_about_unused(has_wishes or request.image_options != ImageOptions())
-
-    def _warn_about_unused(self, has_options: bool) -> None:
-        if has_options:
+        if has_wishes or request.service.secrets or request.image_options != ImageOptions():
             self._warn(
-                f"{self.request.module} already exists, so options such as --with and --set have no effect; "
-                "use `gitmesh set`, or edit its module"
+                f"{request.service.name} already exists, so options such as --with, --set and --secret "
+                "have no effect; use `gitmesh set`, or edit its module"
             )
 
     def _check_creation(self, tree: Checkout) -> None:
@@ -249,22 +254,24 @@ class _Release(Struct, frozen=True):
             raise UsageError(f"{problem}\nto create it without a terminal, pass --yes")
         self.listener.show_notes([problem])
 
-    def _provide_registry(self, tree: Checkout, repository: str | None, node: Node) -> AddResult | None:
-        """Add the mesh's registry if it is needed and not deployed. Return the result unless it then runs."""
+    def _missing_registry(self, tree: Checkout, repository: str | None, node: Node) -> str | None:
+        """Return the ID of the mesh's registry if it is needed and not deployed."""
         if repository is None:
-            id_ = f"{_REGISTRY}@{node.name}"
             note = "the image needs a registry, so the mesh's own is added first; for another, pass --image"
             self.listener.show_notes([note])
-        else:
-            id_ = tree.mesh.registries.get(registry_of(repository), Registry()).assignment or ""
-            if not id_ or id_ in tree.record.assignments:
-                return None
+            return f"{_REGISTRY}@{node.name}"
+        id_ = tree.mesh.registries.get(registry_of(repository), Registry()).assignment
+        return None if id_ in tree.record.assignments else id_
+
+    def _add_registry(self, id_: str) -> AddResult | None:
+        """Add the mesh's registry, and return the result unless it then runs."""
         request = replace(
             self.request.service,
             name=module_of(id_),
             node=node_of(id_),
             instance_of=None,
             wishes=AssignOptions(),
+            secrets={},
         )
         added = add_service(request, self.listener, self.request.prompter)
         if added.result == "running":

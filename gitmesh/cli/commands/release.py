@@ -16,6 +16,7 @@ from gitmesh.cli.options import format_option, repo_option, wait_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.pr_option import implied_sync_option
+from gitmesh.cli.secret_option import read_secret_options, secret_option
 
 if TYPE_CHECKING:
     from gitmesh.app.release.request import ReleaseRequest
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
 @click.option("--instance", metavar="INSTANCE", help="Run the module under this name, as for staging.")
 @image_options
 @assign_options
+@secret_option
 @click.option(
     "--yes", "-y", is_flag=True, help="Add a new service, and a registry if needed, without asking."
 )
@@ -79,7 +81,7 @@ def release(workflow: str | None, form: str, **options: Any) -> None:
     until the service is healthy. A failed build or push deploys nothing.
 
     The first release creates the service as `gitmesh add IMAGE` does, and offers the mesh's registry if no
-    other is configured. Options such as --with, --port and --set apply only then.
+    other is configured. Options such as --with, --set and --secret apply only then.
 
     The password for the mesh's registry is read over SSH and is not stored. In CI, set
     GITMESH_REGISTRY_PASSWORD, and GITMESH_REGISTRY_USER for another registry. Without them, another registry
@@ -133,6 +135,7 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
         vault_host=None,
         read_password=False,
         pull_request=options["pr"],
+        secrets=read_secret_options(options["secrets"]),
     )
     return ReleaseRequest(
         service=service,
@@ -144,5 +147,5 @@ def _build_request(options: dict[str, Any], *, interactive: bool) -> ReleaseRequ
         architecture=options["arch"],
         is_confirmed=options["yes"],
         prompter=TerminalPrompter() if interactive else None,
-        image_prompter=TerminalImagePrompter() if interactive else None,
+        image_prompter=TerminalImagePrompter(options["yes"]) if interactive else None,
     )

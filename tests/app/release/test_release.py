@@ -149,6 +149,20 @@ def test_failed_first_build_adds_no_registry(mesh):
     assert state(mesh) == before
 
 
+def test_first_release_with_a_secret_continues_after_a_failed_push(mesh, tmp_path, monkeypatch):
+    (file := tmp_path / "key").write_text("for-the-shop-only\n")
+    words = ("shop@athens", *WEB, "--yes", f"--repo={mesh.mesh}", f"--secret=env.API_KEY={file}")
+    monkeypatch.setenv("GITMESH_REGISTRY_PASSWORD", "expired")
+    assert "registry@athens" in release(*words, code=1)["error"]["message"]
+    assert not open_mesh(mesh.bare, "main").assignments_of("shop") and not state(mesh)[1]
+
+    monkeypatch.delenv("GITMESH_REGISTRY_PASSWORD")
+    assert not release(*words)["warnings"]
+    history = git(mesh.bare, "log", "--patch", "main")
+    assert "API_KEY" in history and "for-the-shop-only" not in history
+    assert len(release(*words)["warnings"]) == 1
+
+
 @pytest.mark.parametrize("engine", ["podman", "docker"])
 def test_failed_build_or_push_changes_nothing(shop, station, monkeypatch, engine):
     before, logins = state(shop), station.stored_logins()
@@ -293,6 +307,7 @@ def test_first_release_waits_for_the_merge_of_the_registry_and_then_of_the_servi
     proposed = release(*words, code=75)
     marks = [each for each in station.tags("shop") if each.startswith("proposed-")]
     assert proposed["image"].partition("@")[2] in {station.pushed_digest(f"shop:{each}") for each in marks}
-    assert release(*words, code=75)["pull_request"]["branch"] == proposed["pull_request"]["branch"]
+    again = release(*words, "--target=missing", code=75)  # a build would fail
+    assert (again["pull_request"]["branch"], again["image"]) == (proposed["pull_request"]["branch"], None)
     merge(proposed)
     assert release(*words)["result"] == "healthy" and image_on_main(mesh) == proposed["image"]
