@@ -48,7 +48,8 @@ def image_options(command: Command) -> Command:
 def pop_image_options(options: dict[str, Any]) -> ImageOptions:
     """Remove the options of `image_options` from a command's keyword arguments, and return them."""
     given = {name: options.pop(name) for name in ImageOptions.__struct_fields__}
-    return ImageOptions(**given | {"backing": tuple(map(BackingService, given["backing"]))})
+    given["backing"] = tuple(map(BackingService, given["backing"]))
+    return ImageOptions(**given)
 
 
 class TerminalImagePrompter(Struct, frozen=True):

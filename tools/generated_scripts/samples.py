@@ -147,6 +147,7 @@ _VALUES: dict[str, object] = {
 def _values_by_module() -> dict[str, dict[str, object]]:
     return {
         "app/add/alerts.py": {"unit": "hellas.alerts.watch.job.service", "waited": 30},
+        "app/add/image_settings.py": {"script": "true", "text": "true"},  # the image's and the operator's
         "app/nodes/dns_challenge.py": {"account.provider": "hetzner"},
         "app/nodes/install.py": {"missing": ["podman", "nftables"]},
         "app/nodes/ufw.py": {"wireguard_port": 51820},
@@ -166,6 +167,7 @@ def _values_by_module() -> dict[str, dict[str, object]]:
             "command": "du -s /srv",
             "part.source.location": _DATA,
             "port": 443,
+            "count": 10,
         },
         "app/roles/controller_access.py": {
             "origins": [f"ssh://git@127.0.0.1:22{_FIRST.repo}", _FIRST.origin],

@@ -95,7 +95,7 @@ class ImageAddition(Struct, frozen=True, kw_only=True):
             ("--worker", options.worker),
         )
         start = request.command or ("gitmesh", "add", request.reference, "--name", self.source)
-        return shlex.join((*start, *(word for pair in given if pair[1] for word in pair)))
+        return shlex.join((*start, *(word for flag, value in given if value for word in (flag, value))))
 
     @property
     def _gate(self) -> KeyGate:
