@@ -52,6 +52,7 @@ _SILENT_BACKEND = (Reason.BACKEND_DOWN, Reason.AWAITS_BACKEND)
 _WAITS = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
 _UNHEALTHY = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
 """The symptoms of a service whose database is down or whose disk is full."""
+_NOT_SERVING = (*_UNHEALTHY, Reason.START_FAILED)
 _DOWN = (
     *(Reason.VAULT_FAILED, Reason.DATA_MISSING, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
     *(Reason.VALUE_WITHHELD, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.PORT_BLOCKED),
@@ -67,6 +68,9 @@ _DISK_FULL_SYMPTOMS = (
 )
 _NEXT_REPORT_SECONDS = 120
 """The time within which every node pulls and reports again."""
+_SLOW_PULL_SECONDS = 120
+"""A report is dated at the start of its pull, which may then download images and start containers."""
+_PULL_INTERVAL_SECONDS = 60
 _NEXT_CONTROLLER_RUN_SECONDS = 600
 """The time within which the controller's job runs again and is reported."""
 _RANK = {reason: rank for rank, reason in enumerate(Reason)}
@@ -82,7 +86,7 @@ class Cause(Struct, frozen=True):
     follow: tuple[Condition, ...] = ()
     effects: tuple[str, ...] = ()
     affects: tuple[str, ...] = ()
-    """The assignments named in `effects`, and those that a firewall blocks."""
+    """The assignments that lose a requirement or wait for one, and those that a firewall blocks."""
     alike: tuple[str, ...] = ()
 
     @property
@@ -196,18 +200,24 @@ def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
             witnesses.setdefault(target, []).append(each)
     for target, target_witnesses in witnesses.items():
         if not any(each.reason in _ABSENT for each in nodes[subject_node(target)].conditions):
-            yield _unreachable_condition(target, target_witnesses, nodes, status.now)
+            yield _unreachable_condition(target, target_witnesses, nodes, status)
 
 
 def _unreachable_condition(
-    target: str, witnesses: Sequence[Condition], nodes: Mapping[str, NodeStatus], now: int
+    target: str, witnesses: Sequence[Condition], nodes: Mapping[str, NodeStatus], status: MeshStatus
 ) -> Condition:
     """Return the condition for an assignment or reporting node that `witnesses` cannot reach."""
     first = min(witnesses, key=lambda each: each.since)
     witness_nodes = [subject_node(each.subject) for each in witnesses]
     age = nodes[subject_node(target)].age or 0
-    # The target reported after all witnesses did, so it may have recovered.
-    back = age < _NEXT_REPORT_SECONDS and all(age < (nodes[each].age or 0) for each in witness_nodes)
+    # An edge probes a port as soon as it is deployed, which may be long before the service starts.
+    is_new_port = (
+        first.reason is Reason.PORT_UNREACHABLE and first.since < status.approved + 2 * _NEXT_REPORT_SECONDS
+    )
+    starting = _SLOW_PULL_SECONDS if is_new_port else 0
+    patience = max(_NEXT_REPORT_SECONDS, starting + _PULL_INTERVAL_SECONDS)
+    # All witnesses may have probed before the target's last pull ended, so it may be reachable by now.
+    back = age < patience and all(age - starting < (nodes[each].age or 0) for each in witness_nodes)
     failed = any(each.severity.needs_attention for each in witnesses) and not back
     message = f"cannot be reached from {join_with_and(witness_nodes)}: {parse_unreachable(first.message)}"
     return Condition(
@@ -352,6 +362,7 @@ class _CauseGraph:
         elif reason is Reason.PORT_UNREACHABLE:
             yield from self._outage_causes(condition.on or subject)
             yield self._find(subject_node(condition.on or subject), Reason.FIREWALL_DROPS)
+            yield self._find(condition.on or subject, Reason.AWAITS_RELEASE, Reason.UPDATING)
             yield next(
                 (
                     each
@@ -406,6 +417,10 @@ def _build_cause(root: Condition, follow: Sequence[Condition], serves: Sequence[
     effects += [
         f"{join_with_and(waiting)} {'is' if len(set(waiting)) == 1 else 'are'} waiting for it"
     ] * bool(waiting)
+    mentioned = {*named, *sites, *waiting}
+    victims = sorted({each.subject for each in follow if each.reason in _NOT_SERVING} - mentioned)
+    if victims:
+        effects.append(f"{join_with_and(victims)} {'are' if victims[1:] else 'is'} not healthy")
     protected = [use.consumer for use in serves if use.sign_in and use not in broken_uses]
     if protected and root.reason is Reason.ASSIGNMENT_PAUSED:  # its containers may still be running
         effects.append(f"visitors of {join_with_and(protected)} are denied if it is stopped")

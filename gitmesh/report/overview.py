@@ -297,6 +297,14 @@ def _labelled(label: str, text: str, screen: Screen) -> Iterator[str]:
     return screen.for_message(text).wrap(text, label.ljust(len(_INDENT)), state=label)
 
 
+def _affected_sites(cause: Cause, status: MeshStatus) -> list[str]:
+    """Return the URLs of the other services that a failure has taken down."""
+    if not cause.condition.severity.needs_attention:
+        return []
+    down = set(Overview(status, [cause]).down) - {cause.condition.subject}
+    return [url for id_ in sorted(down & status.services.keys()) for url in status.services[id_].urls]
+
+
 def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None, screen: Screen) -> Iterator[str]:
     condition = cause.condition
     text, *effects = describe_cause(replace(cause, condition=_escape_condition(condition)), "\n").split("\n")
@@ -309,6 +317,8 @@ def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None, screen: Scre
     for progress in status.rollouts if condition.reason in ROLLOUT_REASONS else ():
         if progress.module == condition.subject:
             effects += stage_lines(progress.rollout)
+    if sites := _affected_sites(cause, status):
+        effects.append(f"affected sites: {join_with_and(sites)}")
     if cause.alike:
         others = list(map(subject_node, cause.alike))
         effects.append(f"the same on {pluralize(len(others), 'more node')}: {join_with_and(others)}")
@@ -375,6 +385,20 @@ def render(
     scope = " (selected services)" if overview.narrowed else ""
     headline = list(screen.wrap(overview.summary, f"{status.mesh}{scope}: "))
     return "\n\n".join("\n".join(part) for part in (headline, causes, notes, details) if part) + "\n"
+
+
+def diagnosis_lines(status: MeshStatus, names: Sequence[str]) -> list[str]:
+    """Return the commands that show what reports lack, if one of `names` is a service with a route."""
+    routed = {name for id_, facts in status.services.items() if facts.urls for name in (id_, module_of(id_))}
+    chosen = [name for name in dict.fromkeys(names) if name in routed]
+    if not chosen:
+        return []
+    name = "NAME" if chosen[1:] else chosen[0]
+    return [
+        f"failed requests: gitmesh logs {name} --requests --errors",
+        f"live usage:      gitmesh top {name}",
+        f"deployments:     gitmesh history {name}",
+    ]
 
 
 def _note_lines(nodes: Sequence[NodeStatus]) -> list[str]:

@@ -17,6 +17,7 @@ from gitmesh.report.node_details import node_lines
 from gitmesh.report.notices import problems_in
 from gitmesh.report.overview import Overview, describe_cause, render, suggested_commands
 from gitmesh.report.report_summary import read_report, with_neighbour_reports
+from gitmesh.report.service_facts import ServiceFacts
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.uses import Use
 from gitmesh.trust.documents import ApplyReport, Report, ReportedPause
@@ -93,6 +94,47 @@ def test_full_server_is_the_only_cause_of_its_unhealthy_consumers() -> None:
     server = [full, Condition(DATABASE, Reason.AWAITS_BACKEND, "is not accepting requests")]
     overview = build_overview(sparta=server, athens=[failed(each, Reason.UNHEALTHY) for each in APPS])
     assert [each.condition for each in overview.causes] == [full]
+
+
+@pytest.mark.parametrize(
+    "root", [failed(DATABASE, Reason.PROVIDER_REFUSED), failed("athens", Reason.DISK_FULL)]
+)
+def test_a_cause_names_its_unhealthy_services_and_their_sites(root) -> None:
+    reports = {"athens": [failed(each, Reason.UNHEALTHY) for each in APPS[:2]], "sparta": []}
+    reports[subject_node(root.subject)].append(root)
+    if root.subject == DATABASE:
+        reports["sparta"].append(Condition(DATABASE, Reason.AWAITS_BACKEND, "is not accepting requests"))
+    sites = {each: f"https://{each.partition('@')[0]}.example.org" for each in APPS}
+    services = {each: ServiceFacts((url,)) for each, url in sites.items()}
+    overview = Overview.of(replace(build_overview(**reports).status, services=services))
+    (cause,) = overview.causes
+    assert [each in describe_cause(cause) for each in APPS] == [True, True, False]
+    assert [url in render(overview) for url in sites.values()] == [True, True, False]
+
+
+@pytest.mark.parametrize(
+    ("probed", "pull_began", "approved", "is_wrong"),
+    [
+        (5, 35, 95, False),  # the pull that started the service began before the second probe
+        (60, 150, 160, False),
+        (5, 150, 160, True),  # probed after any pull would have ended
+        (170, 200, 210, True),  # the edge has had time to report a recovery
+        (5, 35, 900, True),  # unrelated to the deployment
+    ],
+)
+def test_a_probe_before_the_first_start_is_a_wait(probed, pull_began, approved, is_wrong) -> None:
+    refused = unreachable_conditions(Reason.PORT_UNREACHABLE, [EDGE], APPS[0])
+    status = build_overview(delphi=refused, ages={"delphi": probed, "athens": pull_began}).status
+    overview = Overview.of(replace(status, approved=NOW - approved))
+    assert (overview.wrong, overview.under_way) == (is_wrong, not is_wrong)
+
+
+@pytest.mark.parametrize("reason", [Reason.AWAITS_RELEASE, Reason.UPDATING, Reason.AWAITS_IMAGE])
+def test_a_probe_during_a_deployment_is_a_wait(reason) -> None:
+    refused = unreachable_conditions(Reason.PORT_UNREACHABLE, [EDGE], APPS[0])
+    deploying = [Condition(APPS[0], reason, "is being deployed")]
+    overview = build_overview(delphi=refused, athens=deploying, ages={"athens": 300})
+    assert overview.under_way and not overview.wrong
 
 
 def test_failed_sign_in_server_affects_only_protected_routes() -> None:
@@ -219,7 +261,9 @@ def test_full_disk_explains_container_exits() -> None:
         failed(DATABASE, Reason.CONTAINER_ENDED),
     ]
     found = build_overview(sparta=[*theirs, failed(DATABASE, Reason.BACKEND_DOWN)])
-    assert sentences(found) == [f"failed sparta has a full disk at /srv: {NO_DATABASE}"]
+    assert sentences(found) == [
+        f"failed sparta has a full disk at /srv: {NO_DATABASE}; {DATABASE} is not healthy"
+    ]
 
 
 def test_independent_failures_are_separate_causes() -> None:

@@ -78,7 +78,7 @@ def status(
     from gitmesh.app.remote.access import ssh_prefix_lookup
     from gitmesh.app.status.query import expand_environments, expiry_error, filter_status, read_status
     from gitmesh.cli.output.screen import stdout_screen
-    from gitmesh.report.overview import as_json, render
+    from gitmesh.report.overview import as_json, diagnosis_lines, render
 
     shown, ssh = "", ssh_prefix_lookup(repo)
     while True:
@@ -102,6 +102,8 @@ def status(
             else:
                 text = render(overview, ssh, verbose=verbose, screen=stdout_screen())
                 click.echo("\n" * bool(shown) + text, nl=False)
+                if pointers := diagnosis_lines(overview.status, names):
+                    click.echo("\n".join(("", *pointers)))
         shown = news
         if stale and form != "json":
             raise stale
